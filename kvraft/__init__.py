@@ -15,8 +15,8 @@ Modules:
     local                    nodes as child processes
     migrations               converts data directories and backups of earlier releases
     rpc, peers               gRPC services for clients; Raft transport between nodes
-    config                   node configuration
     proxy                    the common base of gateway, etcd proxy and console
+    config                   the settings of all processes
     node                     the event loop that joins consensus, storage and the state machine
     client                   the Python client library
     machine                  the deterministic state machine

@@ -16,7 +16,7 @@ from bench.year.copies import metadata_of
 from bench.year.village import MESSAGES_PER_DAY, USERS, Chat, Replica, set_push_tokens
 from kvraft.api.digest import MASK, row_hash
 from kvraft.backup.frames import FrameWriter
-from kvraft.config.flags import default_of
+from kvraft.config.settings import ServerConfig
 from kvraft.node.disk import maintenance
 from kvraft.node.replica.turn_timer import count_page_faults
 from kvraft.node.settings import NodeSettings
@@ -32,7 +32,7 @@ from kvraft.v1.backup_pb2 import BackupResponse
 
 RATE = 100_000 * MESSAGES_PER_DAY / 86_400
 """The messages per second of 100,000 users."""
-REPLAY_S = int(str(default_of("flush_replay_ms"))) // 1_000
+REPLAY_S = ServerConfig.flush_replay_ms // 1_000
 _SETTINGS = NodeSettings(flush_replay_ms=1_000 * REPLAY_S)
 _INTERVAL_S = _SETTINGS.flush_interval_ms / 1_000
 _GIB = 1 << 30

@@ -97,9 +97,8 @@ def global_options(*, of_command: bool) -> list[click.Parameter]:
         option(
             "--timeout",
             "timeout_s",
-            metavar="SECONDS",
             type=TIMEOUT,
-            help="Timeout per request in seconds, including retries.  [default: 5]",
+            help="Timeout per request, including retries.  [default: 5s]",
         ),
         option(
             "-o",

@@ -8,6 +8,8 @@ from __future__ import annotations
 
 DEFAULTS = "defaults"
 """Means `require_auth = true`, unless that is set. `kvraft init` of 0.9.0 closed a cluster with this key."""
+SUCCESSORS = {DEFAULTS: "require_auth", "hook_fail_open": "hook_fail_open_on_outage"}
+"""The removed keys that turn on another one, unless that is set."""
 
 NODE = (
     "avoid_slow_nodes",
@@ -48,6 +50,6 @@ def notice(source: str) -> str:
     return f"{source} is ignored, because kvraft 1.0 has removed this setting; see the changelog"
 
 
-def defaults_notice(source: str) -> str:
-    """Returns the message for `DEFAULTS`."""
-    return f"{source} only implies require_auth = true; replace it with that setting"
+def successor_notice(source: str, successor: str) -> str:
+    """Returns the message for a key of `SUCCESSORS`."""
+    return f"{source} only implies {successor} = true; replace it with that setting"

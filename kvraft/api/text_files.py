@@ -133,11 +133,18 @@ def encoding_problem(line: str) -> str | None:
 
 
 def parse_toml(text: str) -> dict[str, Any]:
-    """Parses a TOML document. Raises ValueError."""
+    """Parses a TOML document. Raises ValueError, with the line of a syntax error or a repeated key."""
     import tomllib  # kvctl starts without it
 
     with suppress(RecursionError):
-        table = tomllib.loads(text)
+        try:
+            table = tomllib.loads(text)
+        except tomllib.TOMLDecodeError as error:
+            cause, _, position = str(error).rpartition(" (at ")
+            number = (
+                match[1] if (match := re.match(r"line (\d+)", position)) else text.rstrip().count("\n") + 1
+            )
+            raise ValueError(f"line {number}: invalid TOML: {cause}") from None
         level: list[Any] = [table]
         for _ in range(DEPTH_MAX):  # dotted keys nest without recursion
             containers = (each.values() if isinstance(each, dict) else each for each in level)

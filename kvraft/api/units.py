@@ -23,6 +23,10 @@ _UNITS = {name: MILLISECONDS[unit] for unit, names in _UNIT_NAMES.items() for na
 _SIZE = re.compile(rf"({_NUMBER}) ?(?:([kmgt])(i?))?b?", re.IGNORECASE | re.ASCII)
 
 
+class AmbiguousUnitError(ValueError):
+    """A duration has a unit with two meanings. The message does not repeat the duration."""
+
+
 def parse_size(text: str) -> Decimal:
     """Returns the bytes of a number with an optional decimal or binary unit, such as `500MB` or `64MiB`.
     Raises ValueError."""
@@ -43,7 +47,7 @@ def parse_duration_ms(text: str, *, default_unit: str) -> Decimal:
     if not parts or _DURATION_PART.sub("", spelled) or any(unit.lower() not in _UNITS for unit in units):
         raise ValueError(f"{text!r} is not a duration such as 30s, 15m, 12h, 7d or 2w")
     if "M" in units and all(_UNITS[each.lower()] != _UNITS["h"] for each in units[: units.index("M")]):
-        raise ValueError(f"{text!r} is not a duration: M could mean months, so write m for minutes, or use d")
+        raise AmbiguousUnitError("the unit M could mean months, so write m for minutes, or use d")
     return Decimal(sum(Decimal(number) * _UNITS[unit.lower()] for number, unit in parts))
 
 
@@ -52,3 +56,11 @@ def size_text(size_bytes: int) -> str:
     exponent = min(max(0, size_bytes.bit_length() - 1) // 10, len(SIZE_PREFIXES))
     unit = f"{SIZE_PREFIXES[exponent - 1]}iB" if exponent else "B"
     return f"{round(size_bytes / 1024**exponent, 1):.12g} {unit}"
+
+
+def duration_text(seconds: float) -> str:
+    """Returns a duration in the largest unit up to days that expresses it exactly, such as `36h`."""
+    if seconds < 1:
+        return f"{seconds * 1_000:.12g}ms"
+    unit = next((unit for unit in "dhm" if not seconds * 1_000 % MILLISECONDS[unit]), "s")
+    return f"{seconds * 1_000 / MILLISECONDS[unit]:.12g}{unit}"

@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING
 import click
 
 from kvraft.api.shards import CELL_ID_MAX
+from kvraft.config.values import duration
 from kvraft.process.directories import absolute
 from kvraft.process.usage import refuse
 from kvraft.tls.files import TlsError
@@ -22,10 +23,10 @@ if TYPE_CHECKING:
 _directory = click.argument("directory", type=click.Path(file_okay=False, path_type=Path), metavar="DIR")
 _days = click.option(
     "--days",
-    type=click.IntRange(1, 3_650),
+    type=duration(1, 3_650, "d", float),
     default=365,
     show_default=True,
-    help="Certificate lifetime in days.",
+    help="Certificate lifetime.",
 )
 
 
@@ -81,7 +82,7 @@ def init(directory: Path, cluster: str) -> None:
 @_days
 @click.option("--replace", is_flag=True, help="Change all hosts even while the node runs from DIR.")
 def node(
-    *, directory: Path, node_id: int, cell: int, hosts: tuple[str, ...], days: int, replace: bool
+    *, directory: Path, node_id: int, cell: int, hosts: tuple[str, ...], days: float, replace: bool
 ) -> None:
     """Issue or renew a node's server and peer certificates.
 
@@ -118,7 +119,7 @@ def node(
     help="Also issue a server certificate for this DNS name or IP address, as a gateway needs. Repeatable.",
 )
 @_days
-def client(directory: Path, name: str, hosts: tuple[str, ...], days: int) -> None:
+def client(directory: Path, name: str, hosts: tuple[str, ...], days: float) -> None:
     """Issue or renew a client certificate.
 
     NAME identifies the service or operator. Prints the environment variables that kvctl needs to use it.
@@ -136,7 +137,7 @@ def client(directory: Path, name: str, hosts: tuple[str, ...], days: int) -> Non
 @certs.command()
 @_directory
 @_days
-def renew(directory: Path, days: int) -> None:
+def renew(directory: Path, days: float) -> None:
     """Renew all certificates in DIR, even expired ones.
 
     DIR may be a deployment from `kvraft init`. A CA is extended if it would expire first. Keys and names stay

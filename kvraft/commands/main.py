@@ -13,9 +13,9 @@ import click
 from kvraft.api import removed
 from kvraft.commands.certs import certs
 from kvraft.commands.init.command import init
-from kvraft.config.flags import ConfigCommand, config_flags, read_flags, read_flags_or_refuse
-from kvraft.config.settings import ServerConfig, as_toml
-from kvraft.config.values import ConfigError, read_directory
+from kvraft.config.flags import SettingOption, read_flags, read_flags_or_refuse, setting_flags
+from kvraft.config.settings import TOPICS, ServerConfig, as_toml
+from kvraft.config.values import ConfigError, ExplainedError, Kind, duration, read_directory
 from kvraft.console.commands import console
 from kvraft.etcd.commands import etcd
 from kvraft.gateway.commands import gateway
@@ -64,25 +64,28 @@ Exit codes:
 SERVE_HELP += "".join(f"  {code}  {meaning}\n" for code, meaning in exit_codes.MEANINGS.items())
 
 
-class _Directory(click.ParamType[Path]):
-    """The path of a directory that may be missing, as `kvraft serve` takes it."""
+def _read_data_directory(value: str) -> Path:
+    if (path := read_directory(value)).exists() and not path.is_dir():
+        raise ExplainedError(f"{path} is not a directory")
+    return path
 
-    name = "directory"
 
-    def convert(self, value: str, param: click.Parameter | None, ctx: click.Context | None) -> Path:
-        try:
-            path = read_directory(value)
-        except ValueError as error:
-            self.fail(str(error) or "the path is empty", param, ctx)
-        except OSError as error:
-            self.fail(f"{value} cannot be used: {error.strerror}", param, ctx)
-        try:
-            is_other = path.exists() and not path.is_dir()
-        except OSError as error:
-            self.fail(f"{path} cannot be used: {error.strerror}", param, ctx)
-        if is_other:
-            self.fail(f"{path} is not a directory", param, ctx)
-        return path
+_DIRECTORY = Kind("the path of a directory", "DIRECTORY", _read_data_directory)
+_node_flags = setting_flags(ServerConfig, file_variable="KVRAFT_CONFIG")
+
+
+class _NodeCommand(click.Command):
+    def format_options(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
+        """Writes the general options, then one section for each topic of a node's settings."""
+        sections: dict[str, list[tuple[str, str]]] = {"Options": []}
+        topic = "Options"
+        for each in self.get_params(ctx):
+            topic = TOPICS.get(str(each.name), topic) if isinstance(each, SettingOption) else "Options"
+            if record := each.get_help_record(ctx):
+                sections.setdefault(topic, []).append(record)
+        for topic, records in sections.items():
+            with formatter.section(topic):
+                formatter.write_dl(records)
 
 
 class _Root(click.Group):
@@ -97,18 +100,18 @@ def main() -> None:
     """kvraft: a replicated store for messaging back ends."""
 
 
-@main.command(cls=ConfigCommand, help=SERVE_HELP)
+@main.command(cls=_NodeCommand, help=SERVE_HELP)
 @click.option(
     "--stop-at-eof",
     is_flag=True,
     help="Stop when stdin closes, so that the node cannot outlive its parent process.",
 )
-@config_flags
+@_node_flags
 def serve(*, stop_at_eof: bool, **flags: Any) -> None:
     check_python()
     if stop_at_eof:
         signals.stop_at_eof()
-    config, _ = read_flags_or_refuse(flags)
+    config = read_flags_or_refuse(ServerConfig, flags)
     configure_logs(
         level=config.log_level, log_format=config.log_format, node=config.node_id, cluster=config.cluster_name
     )
@@ -118,7 +121,7 @@ def serve(*, stop_at_eof: bool, **flags: Any) -> None:
     from kvraft.tls.files import TlsError
 
     try:
-        code = uvloop.run(server.run(config, lambda: read_flags(flags)[0]))
+        code = uvloop.run(server.run(config, lambda: read_flags(ServerConfig, flags)))
     except (ConfigError, TooFewDescriptorsError, TlsError) as error:
         refuse(str(error))
     sys.exit(code)
@@ -129,8 +132,8 @@ def config_commands() -> None:
     """Validate or print a node configuration."""
 
 
-@config_commands.command(cls=ConfigCommand)
-@config_flags
+@config_commands.command(cls=_NodeCommand)
+@_node_flags
 def check(**flags: Any) -> None:
     """Validate a configuration without starting a node.
 
@@ -140,7 +143,7 @@ def check(**flags: Any) -> None:
     \b
     kvraft config check --config /etc/kvraft/kvraft.toml --node-id 1
     """
-    config, _ = read_flags_or_refuse(flags)
+    config = read_flags_or_refuse(ServerConfig, flags)
     from kvraft.server import initial_auth
     from kvraft.server.tls import NodeTls
     from kvraft.tls.files import TlsError
@@ -174,16 +177,15 @@ def _check_backup_key(config: ServerConfig) -> None:
         )
 
 
-@config_commands.command("show", cls=ConfigCommand)
-@config_flags
+@config_commands.command("show", cls=_NodeCommand)
+@_node_flags
 def show_config(**flags: Any) -> None:
     """Print the effective settings and their sources as TOML.
 
     \b
     kvraft config show --config /etc/kvraft/kvraft.toml --node-id 1
     """
-    config, sources = read_flags_or_refuse(flags)
-    for line in as_toml(config, sources):
+    for line in as_toml(read_flags_or_refuse(ServerConfig, flags)):
         click.echo(line)
 
 
@@ -199,7 +201,7 @@ def show_config(**flags: Any) -> None:
 )
 @click.option(
     "--data-dir",
-    type=_Directory(),
+    type=_DIRECTORY,
     required=True,
     help="Directory for the data and logs of the nodes. It is kept after the cluster stops.",
 )
@@ -291,10 +293,9 @@ def dev(*, data_dir: Path, defaults: str | None, **options: Any) -> None:
 @click.option(
     "--timeout",
     "timeout_s",
-    type=click.IntRange(1),
+    type=duration(1, 86_400, "s"),
     default=300,
     show_default=True,
-    metavar="SECONDS",
     help="Maximum time for each process to become ready.",
 )
 @click.option("--uninstall", is_flag=True, help="Stop the processes, and remove everything but their data.")
@@ -326,14 +327,14 @@ def apply(**options: Any) -> None:
 
 @main.command("dev-token")
 @click.argument("user_id", metavar="USER")
-@click.option("--data-dir", type=_Directory(), required=True, help="Data directory of `kvraft dev --auth`.")
+@click.option("--data-dir", type=_DIRECTORY, required=True, help="Data directory of `kvraft dev --auth`.")
 @click.option("--device", default="", help="Restrict the token to this device ID (default: all devices).")
 @click.option(
     "--lifetime-s",
-    type=click.IntRange(1, 86_400),
+    type=duration(1, 86_400, "s"),
     default=3_600,
     show_default=True,
-    help="Token lifetime in seconds.",
+    help="Token lifetime.",
 )
 def dev_token(*, user_id: str, data_dir: Path, device: str, lifetime_s: int) -> None:
     """Print a development JWT for an end user.
@@ -367,7 +368,7 @@ def version() -> None:
 @main.command()
 @click.option(
     "--data-dir",
-    type=_Directory(),
+    type=_DIRECTORY,
     help="Empty directory for the data of the nodes (default: a temporary directory).",
 )
 @click.option(

@@ -1,32 +1,46 @@
-"""A node's configuration: a TOML file, overridden by KVRAFT_* variables, and those by flags.
-
-Each value is validated as it is read, so that an error can name its source. Rules that involve several values
-are checked at the end. docs/reference/configuration.md lists every key.
-"""
-
-from __future__ import annotations
+"""A node's settings. docs/reference/configuration.md lists every key."""
 
 import hashlib
 import json
-from collections.abc import Callable, Iterator, Mapping, Sequence
+import os
+import re
+import shlex
+from collections import Counter
+from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field
 from datetime import timedelta
 from importlib.util import find_spec
 from pathlib import Path
-from typing import Any, Literal, NoReturn
+from typing import Annotated, Literal, get_args
 
-from kvraft.api import removed, text_files
+from kvraft.api import removed
 from kvraft.api.addresses import MemberAddresses, is_loopback
 from kvraft.api.invitation import Invitation
-from kvraft.api.limits import NUMBER_MAX
+from kvraft.api.limits import LEASE_TTL_MS_MAX, MEDIA_BYTES_MAX, NUMBER_MAX
+from kvraft.api.shards import CELL_ID_MAX
 from kvraft.backup.retention import Retention
-from kvraft.config.values import KEYS, ConfigError, did_you_mean
+from kvraft.config import reader, values
+from kvraft.config.reader import LOG_FORMAT, LOG_LEVEL, BaseSettings, Found, Place
+from kvraft.config.values import (
+    ADDRESS,
+    BOOLEAN,
+    FILE,
+    SECRET_FILE,
+    ConfigError,
+    Kind,
+    duration,
+    integer,
+    matching,
+    size,
+)
 from kvraft.media.settings import S3_SCHEME, MediaSettings
 from kvraft.node.settings import NodeSettings
 from kvraft.process.logs import LogFormat, LogLevel
 from kvraft.raft.settings import Settings
 from kvraft.wire.transports import TransportSetting, why_unavailable
 
+_DAY_MS = 86_400_000
+_RAFT, _NODE, _MEDIA = Settings(), NodeSettings(), MediaSettings()
 _ARCHIVE_INTERVAL_MS_MIN = 100
 _ARCHIVE_INTERVAL_MS_DEFAULT = 10_000
 # `opentelemetry` is a namespace package: any one of its distributions makes it importable.
@@ -38,110 +52,273 @@ RELOADABLE = frozenset(
     {"disk_reserve_bytes", "state_quota_bytes", "slow_call_ms", "tracing_ratio", "log_level"}
 )
 """Keys that a running node reloads. Certificates are reloaded whenever their files change."""
+TOPICS = {
+    "node_id": "Cluster",
+    "client_address": "Network",
+    "tls_cert_file": "Security",
+    "election_timeout_ms": "Replication",
+    "data_dir": "Storage",
+    "history_revisions_max": "Watch history",
+    "backup_directory": "Backups",
+    "media_store": "Media",
+    "ops_address": "Monitoring",
+}
+"""The headings in the help and the reference, each by its first key."""
+
+_NODE_ID = integer(1, (1 << 63) - 1)
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class ServerConfig:
-    """All settings of `kvraft serve`."""
+@dataclass(frozen=True, kw_only=True)
+class _Member(BaseSettings):
+    id: Annotated[int, _NODE_ID]
+    client_address: Annotated[str, ADDRESS]
+    peer_address: Annotated[str, ADDRESS]
 
-    node_id: int
-    cluster_name: str
-    cell: int = 0
-    """The Raft group of a sharded cluster to which this node belongs."""
-    data_dir: Path
-    """Absolute."""
-    client_address: str
-    """host:port to listen at for clients."""
-    peer_address: str
-    """host:port to listen at for the other members."""
-    initial_members: Mapping[int, MemberAddresses] = field(default_factory=dict)
-    """By node id, ascending, this node included: those a new cluster begins with. Who belongs to one that is
-    there is in its log."""
-    join: Invitation | None = None
-    """Instead of them: the place of a new node in a cluster that is there."""
-    election_timeout_ms: int = Settings().election_timeout_ms
-    heartbeat_interval_ms: int = Settings().heartbeat_interval_ms
-    thrift_ms: int = Settings().thrift_ms
-    lease_reads: bool = False
-    flush_interval_ms: int = NodeSettings().flush_interval_ms
-    flush_replay_ms: int = 5_000
-    segment_bytes: int = 64 << 20
-    erasure_delay_ms: int | None = None
-    erasure_deadline_ms: int = NodeSettings().erasure_deadline_ms
-    scan_interval_ms: int = 86_400_000
-    log_retained_bytes: int = NodeSettings().log_retained_bytes
-    client_connections_max: int = 10_000
-    """Fewer if the limit of open files leaves fewer."""
-    transport: TransportSetting = "auto"
-    disk_reserve_bytes: int = 256 << 20
-    """With less free on the disk, writes that grow the state are refused."""
-    state_quota_bytes: int = 0
-    """Near this size of the state writes that grow it are refused; 0: as large as the disk lets."""
-    memory_bytes_max: int | Literal["auto"] = "auto"
-    history_revisions_max: int = NodeSettings().history_revisions_max
-    history_bytes_max: int = NodeSettings().history_bytes_max
-    history_age_ms_max: int = NodeSettings().history_age_ms_max
-    local_socket: Path | None = None
-    """A Unix socket whose callers may do everything; None: `admin.sock` in the data directory."""
-    backup_directory: Path | None = None
-    """The directory for scheduled backups; None disables them."""
-    backup_volume: str = ""
-    """Names the volume at the backup directories, so that a new one is not taken for a missing mount."""
-    backup_interval_ms: int = 86_400_000
-    backup_keep: Retention = field(default_factory=Retention)
-    backup_key_file: Path | None = None
-    backup_command: str = ""
-    """Is run with the path of each new backup behind it."""
-    backup_partial_command: str = ""
-    """The same for partial backups, which `backup_command` might take for complete."""
-    backup_archive_interval_ms: int = 0
-    """How often the leader archives its log; 0: never."""
-    backup_archive_keep_ms: int = 172_800_000
-    backup_archive_store: str = ""
-    """An absolute directory or an S3 URL; empty: `backup_directory`."""
-    backup_s3_endpoint: str | None = None
-    backup_s3_region: str | None = None
-    media_store: str = ""
-    """An absolute directory or an S3 URL; empty: `media` in the data directory, for a cluster of one node."""
-    media_s3_endpoint: str | None = None
-    media_s3_region: str | None = None
-    media_file_bytes_max: int = MediaSettings().file_bytes_max
-    media_quota_bytes: int = MediaSettings().quota_bytes
-    media_lifetime_ms: int = MediaSettings().lifetime_ms
-    media_unattached_ms: int = MediaSettings().unattached_ms
-    media_upload_timeout_ms: int = MediaSettings().upload_timeout_ms
-    media_uploads_max: int = MediaSettings().uploads_max
-    ops_address: str | None = None
-    """Where metrics and health are served by HTTP; None: nowhere."""
-    slow_call_ms: int = 500
-    """A call that takes longer is logged, with where its time went."""
-    tracing_endpoint: str | None = None
-    """The URL of a collector that takes OTLP by HTTP; None: nothing is traced."""
-    tracing_ratio: float = 0.001
-    """The sampling ratio for calls without a trace context."""
-    log_level: LogLevel = "info"
-    log_format: LogFormat = "text"
-    tls_cert_file: Path | None = None
-    """The client port's certificate. With it, the port accepts only TLS."""
-    tls_key_file: Path | None = None
-    tls_client_ca_file: Path | None = None
-    """The CAs of clients. A client without a certificate from one of them is rejected."""
-    peer_tls_cert_file: Path | None = None
-    """The certificate for connections to and from other members."""
-    peer_tls_key_file: Path | None = None
-    peer_tls_ca_file: Path | None = None
-    tls_issuer_file: Path | None = None
-    """The CA that will sign the next certificate of the client port. It is never trusted."""
-    peer_tls_issuer_file: Path | None = None
-    insecure: bool = False
-    """Plaintext also beyond this machine."""
-    require_auth: bool | None = None
-    """Whether clients are refused while auth is disabled; None: see `requires_credentials`."""
-    queue_timeout_ms: int = NodeSettings().queue_timeout_ms
-    initial_auth_file: Path | None = None
-    """The principals, tokens and issuers of a new cluster (`kvraft.server.initial_auth`)."""
-    notices: tuple[str, ...] = field(default=(), compare=False)
-    """One message for each removed setting that was found. This is not a key."""
+
+def _by_id(members: list[_Member]) -> dict[int, MemberAddresses]:
+    addresses: dict[int, MemberAddresses] = {}
+    for each in sorted(members, key=lambda member: member.id):
+        if each.id in addresses:
+            raise values.ExplainedError(f"node {each.id} is listed twice; member IDs must be unique")
+        addresses[each.id] = MemberAddresses(each.client_address, each.peer_address)
+    return addresses
+
+
+def _read_member_tables(tables: list[object], place: Place) -> dict[int, MemberAddresses]:
+    return _by_id([reader.read_table(_Member, each, place / index) for index, each in enumerate(tables)])
+
+
+def _read_member_words(texts: list[str]) -> dict[int, MemberAddresses]:
+    members = []
+    for word in " ".join(texts).split():
+        if (match := re.fullmatch(r"([0-9]+)=([^,=]+),([^,=]+),?", word)) is None:
+            raise ValueError(word)
+        client, peer = ADDRESS.parse(match[2]), ADDRESS.parse(match[3])
+        members.append(_Member(id=_NODE_ID.parse(match[1]), client_address=client, peer_address=peer))
+    return _by_id(members)
+
+
+def _read_store(value: str) -> str:
+    if "://" not in value:
+        return str(values.read_directory(value))
+    if re.fullmatch(r"s3://[\w.-]{3,63}(/[\w-][\w.-]*)*/?", value, re.ASCII) is None:
+        raise ValueError(value)
+    return value
+
+
+def _read_socket(value: str) -> Path:
+    if len(os.fsencode(path := values.read_directory(value))) > values.SOCKET_PATH_BYTES_MAX:
+        raise ValueError(value)
+    return path
+
+
+def _read_command(value: str) -> str:
+    if not shlex.split(value):
+        raise ValueError(value)
+    return value
+
+
+_MEMBERS = Kind(
+    "tables [[initial_members]] with id, client_address and peer_address (as a flag or variable: "
+    "ID=CLIENT_ADDRESS,PEER_ADDRESS)",
+    "ID=CLIENT,PEER",
+    _read_member_words,
+    toml_types=(list,),
+    is_repeatable=True,
+    read_tables=_read_member_tables,
+)
+_CLUSTER_NAME = matching(
+    r"[A-Za-z0-9._-]{1,64}", "1 to 64 letters, digits, dots, underscores and hyphens", "NAME"
+)
+_INVITATION = Kind("the complete invitation printed by `kvctl member add`", "INVITATION", Invitation.decode)
+_TRANSPORT = values.one_of(get_args(TransportSetting), "NAME")
+_SOCKET = Kind(f"the path of a socket, at most {values.SOCKET_PATH_BYTES_MAX} bytes", "PATH", _read_socket)
+_MEMORY = size(32 << 20, 1 << 40).or_word("auto", "auto")
+_VOLUME = matching(r"\S{1,253}", "1 to 253 characters without spaces", "NAME")
+_RETENTION = Kind('retention counts, such as "last=7,daily=7,weekly=5"', "COUNTS", Retention.parse)
+_COMMAND = Kind("a command", "COMMAND", _read_command)
+_STORE = Kind("the path of a directory, or s3://BUCKET[/PREFIX]", "LOCATION", _read_store)
+_S3_ENDPOINT = matching(r"https?://[^\s/@]+(/\S*)?", "an http or https URL without credentials", "URL")
+_S3_REGION = matching(r"[A-Za-z0-9_-]{1,64}", "the name of a region, such as eu-west-1", "NAME")
+_COLLECTOR = matching(r"https?://[^\s/]+(/\S*)?", "an http or https URL", "URL")
+
+
+@dataclass(frozen=True, kw_only=True)
+class ServerConfig(BaseSettings):
+    """All settings of `kvraft serve`. Paths are absolute, and `initial_members` is sorted by ID."""
+
+    REMOVED = (*removed.NODE, removed.DEFAULTS)
+
+    node_id: Annotated[int, _NODE_ID]
+    """Member ID of this node. IDs are never reused. Required unless joining."""
+    cluster_name: Annotated[str, _CLUSTER_NAME]
+    """Cluster name, the same on every node. Required unless joining."""
+    cell: Annotated[int, integer(0, CELL_ID_MAX)] = 0
+    """ID of this node's cell (Raft group) in a sharded cluster. A cell other than 0 serves no data until
+    `kvctl cell add` adds it. Cannot be changed later."""
+    initial_members: Annotated[Mapping[int, MemberAddresses], _MEMBERS] = field(default_factory=dict)
+    """ID and advertised client and peer addresses of each member of a new cluster. Repeat the flag for each
+    member. Required unless joining."""
+    join: Annotated[Invitation | None, _INVITATION] = None
+    """Join an existing cluster with this invitation from `kvctl member add`. It replaces the node ID, cluster
+    name, cell and initial members."""
+
+    client_address: Annotated[str, ADDRESS]
+    """Listen address for clients, such as 0.0.0.0:7001 (default: the advertised address)."""
+    peer_address: Annotated[str, ADDRESS]
+    """Listen address for peers (default: the advertised address)."""
+    client_connections_max: Annotated[int, integer(1, 1_000_000)] = 10_000
+    """Maximum concurrent client connections. The open file limit may lower it."""
+    queue_timeout_ms: Annotated[int, duration(0, 600_000)] = _NODE.queue_timeout_ms
+    """Maximum time that a write without a deadline waits in the node's queue before it fails with OVERLOADED
+    (0: no limit)."""
+    transport: Annotated[TransportSetting, _TRANSPORT] = "auto"
+    """gRPC implementation for clients and peers: nghttp2, grpcio, or auto, which selects the faster nghttp2
+    if it was built at installation. Members may differ."""
+
+    tls_cert_file: Annotated[Path | None, FILE] = None
+    """PEM certificate of the client port, which then accepts only TLS."""
+    tls_key_file: Annotated[Path | None, SECRET_FILE] = None
+    """PEM private key of the client port's certificate."""
+    tls_client_ca_file: Annotated[Path | None, FILE] = None
+    """PEM file of client CAs. Enables mTLS: clients need a certificate signed by one of them."""
+    peer_tls_cert_file: Annotated[Path | None, FILE] = None
+    """PEM certificate for mTLS on incoming and outgoing peer connections."""
+    peer_tls_key_file: Annotated[Path | None, SECRET_FILE] = None
+    """PEM private key of the peer certificate."""
+    peer_tls_ca_file: Annotated[Path | None, FILE] = None
+    """PEM file of peer CAs. Peers need a certificate signed by one of them."""
+    tls_issuer_file: Annotated[Path | None, values.PATH] = None
+    """PEM file of the CA that renews the client port's certificate. If it exists and did not sign the current
+    one, the node raises `TLS_MISCONFIGURED`."""
+    peer_tls_issuer_file: Annotated[Path | None, values.PATH] = None
+    """The same for the peer certificate."""
+    insecure: Annotated[bool, BOOLEAN] = False
+    """Allow plaintext on addresses other than loopback."""
+    require_auth: Annotated[bool | None, BOOLEAN] = None
+    """While auth is disabled, report not ready and serve only administrators and `local_socket`. If unset, a
+    node that listens beyond loopback serves only clients with a certificate or a principal's token. False
+    serves everyone."""
+    initial_auth_file: Annotated[Path | None, values.PATH] = None
+    """JSON file of principals, token digests, JWT issuers and `absent_after`, as written by `kvraft init`. A
+    new cluster applies it once and enables auth. Implies `require_auth`."""
+    local_socket: Annotated[Path | None, _SOCKET] = None
+    """Path of the admin socket, a Unix socket that grants all permissions without a token (default:
+    `admin.sock` in the data directory)."""
+
+    election_timeout_ms: Annotated[int, duration(50, 60_000)] = _RAFT.election_timeout_ms
+    """Election timeout. An election starts after 1 to 2 timeouts without a leader. Must be at least twice the
+    heartbeat interval, and should be several round-trip times."""
+    heartbeat_interval_ms: Annotated[int, duration(10, 30_000)] = _RAFT.heartbeat_interval_ms
+    """Interval between leader heartbeats."""
+    lease_reads: Annotated[bool, BOOLEAN] = False
+    """Let the leader serve linearizable reads without a round trip. Assumes that the rates of the nodes'
+    clocks differ by at most 10%. Set it on all nodes."""
+    thrift_ms: Annotated[int, duration(0, 100)] = _RAFT.thrift_ms
+    """Maximum time that a busy leader batches entries for followers outside the fastest majority. If a fast
+    follower stalls, requests see this delay once. 0 disables the delay and uses more CPU."""
+    log_retained_bytes: Annotated[int, size(0, 1 << 50)] = _NODE.log_retained_bytes
+    """Bytes of log retained for lagging members. Members further behind receive a snapshot."""
+
+    data_dir: Annotated[Path, values.DIRECTORY]
+    """Directory for this node's log and state, absolute or relative to the working directory. Required."""
+    disk_reserve_bytes: Annotated[int, size(0, 1 << 50)] = 256 << 20
+    """Minimum free disk space. Below it, writes that grow the state fail with NO_SPACE."""
+    state_quota_bytes: Annotated[int, size(0, 1 << 50)] = 0
+    """Maximum state size (0: no quota)."""
+    memory_bytes_max: Annotated[int | Literal["auto"], _MEMORY] = "auto"
+    """Maximum bytes of unflushed writes in memory. Further writes wait for the flush. With auto, the limit is
+    128 MiB, or 1/64 of the memory if the machine, the cgroup or RLIMIT_DATA allows less than 2 GiB."""
+    flush_interval_ms: Annotated[int, duration(100, 600_000)] = _NODE.flush_interval_ms
+    """Interval between flushes to the state file. Affects restart time, not durability."""
+    flush_replay_ms: Annotated[int, duration(0, 600_000)] = 5_000
+    """Postpone periodic flushes until a restart would replay for this long, which saves most disk writes. 0
+    disables it, and is the default if `flush_interval_ms` is set."""
+    segment_bytes: Annotated[int, size(64 << 10, 1 << 30, multiple_of=4_096)] = 64 << 20
+    """Size of a log segment file."""
+    erasure_delay_ms: Annotated[int | None, duration(0, 36_500 * _DAY_MS)] = None
+    """Delay between erasing a user and the file rewrite that removes the user's bytes from disk. If unset, it
+    is 30 minutes, or as long as rewrites need to stay within 5% of the node's time."""
+    erasure_deadline_ms: Annotated[int, duration(1_000, 30 * _DAY_MS)] = _NODE.erasure_deadline_ms
+    """Time within which an erased user's bytes leave the disk, even if rewrites then exceed 5% of the node's
+    time. A node that misses it raises an alarm. It counts from the end of `erasure_delay_ms`, if that is
+    set."""
+    scan_interval_ms: Annotated[int, duration(0, 366 * _DAY_MS)] = _DAY_MS
+    """Interval at which the node scans its state for damage, with a tenth of a CPU core. The members take
+    turns. 0 disables these scans."""
+
+    history_revisions_max: Annotated[int, integer(1, 1 << 40)] = _NODE.history_revisions_max
+    """Maximum revisions retained for watches. The first history limit reached applies."""
+    history_bytes_max: Annotated[int, size(0, 1 << 50)] = _NODE.history_bytes_max
+    """Maximum size of the watch history on disk."""
+    history_age_ms_max: Annotated[int, duration(0, 1 << 50)] = _NODE.history_age_ms_max
+    """Maximum age of the watch history."""
+
+    backup_directory: Annotated[Path | None, values.DIRECTORY] = None
+    """Enable scheduled backups to this directory. Set it on every node, preferably to storage that they
+    share."""
+    backup_volume: Annotated[str, _VOLUME] = ""
+    """Name of the volume that holds the backups and the log archive. After it changes, the node marks
+    the directory once. The Helm chart sets it to the claim's name."""
+    backup_interval_ms: Annotated[int, duration(5_000, LEASE_TTL_MS_MAX)] = _DAY_MS
+    """Interval between scheduled backups."""
+    backup_keep: Annotated[Retention, _RETENTION] = field(default_factory=Retention)
+    """Number of most recent, daily and weekly scheduled backups to retain."""
+    backup_key_file: Annotated[Path | None, SECRET_FILE] = None
+    """Encrypt scheduled backups with the key in this file (at least 32 random bytes)."""
+    backup_command: Annotated[str, _COMMAND] = ""
+    """Command to run for each new backup or changed erasure list, with the file's path as its last
+    argument."""
+    backup_partial_command: Annotated[str, _COMMAND] = ""
+    """Like `backup_command`, for the partial backups that a sharded cluster writes while a cell is
+    unavailable."""
+    backup_archive_interval_ms: Annotated[int, duration(0, 30_000)] = 0
+    """Archive the log at this interval, for `kvraft restore --until`. 0 disables the archive. It needs
+    `backup_key_file`, and `backup_directory` or `backup_archive_store`. With those, the default is 10 s."""
+    backup_archive_keep_ms: Annotated[int, duration(5_000, LEASE_TTL_MS_MAX)] = 172_800_000
+    """How far back the log archive can restore."""
+    backup_archive_store: Annotated[str, _STORE] = ""
+    """Store for the log archive, shared by all nodes of all cells: a directory or s3://BUCKET[/PREFIX]
+    (default: `backup_directory`)."""
+    backup_s3_endpoint: Annotated[str | None, _S3_ENDPOINT] = None
+    """URL of an S3-compatible server for the log archive (default: Amazon S3). Credentials come from the
+    standard AWS variables."""
+    backup_s3_region: Annotated[str | None, _S3_REGION] = None
+    """Region of the log archive's bucket."""
+
+    media_store: Annotated[str, _STORE] = ""
+    """Store for media files, shared by all nodes: a directory or s3://BUCKET[/PREFIX] (default: `media` in
+    the data directory, which accepts uploads only in a cluster of one node)."""
+    media_s3_endpoint: Annotated[str | None, _S3_ENDPOINT] = None
+    """URL of an S3-compatible server (default: Amazon S3). Credentials come from the standard AWS environment
+    variables."""
+    media_s3_region: Annotated[str | None, _S3_REGION] = None
+    """Region of the S3 bucket (default: AWS_REGION, or else us-east-1)."""
+    media_file_bytes_max: Annotated[int, size(1, MEDIA_BYTES_MAX)] = _MEDIA.file_bytes_max
+    """Maximum size of a media file."""
+    media_quota_bytes: Annotated[int, size(0, 1 << 50)] = _MEDIA.quota_bytes
+    """Maximum total size of one user's media files (0: no quota)."""
+    media_lifetime_ms: Annotated[int, duration(0, 100 * LEASE_TTL_MS_MAX)] = _MEDIA.lifetime_ms
+    """Default and maximum lifetime of a media file (0: unlimited)."""
+    media_unattached_ms: Annotated[int, duration(1_000, LEASE_TTL_MS_MAX)] = _MEDIA.unattached_ms
+    """Time after which a media file that no message references is deleted."""
+    media_upload_timeout_ms: Annotated[int, duration(500, 3_600_000)] = _MEDIA.upload_timeout_ms
+    """Abort an upload that delivers less than 64 KiB in this time."""
+    media_uploads_max: Annotated[int, integer(1, 10_000)] = _MEDIA.uploads_max
+    """Maximum concurrent uploads on this node. Each buffers up to 4 MiB."""
+
+    ops_address: Annotated[str | None, ADDRESS] = None
+    """HTTP listen address for metrics and health probes (default: disabled)."""
+    slow_call_ms: Annotated[int, duration(1, 3_600_000)] = 500
+    """Log calls slower than this, with a latency breakdown."""
+    tracing_endpoint: Annotated[str | None, _COLLECTOR] = None
+    """URL of an OpenTelemetry collector (OTLP over HTTP) that receives traces (default: disabled)."""
+    tracing_ratio: Annotated[float, values.RATIO] = 0.001
+    """Fraction of calls to trace, from 0 to 1, among those without a trace context."""
+    log_level: Annotated[LogLevel, LOG_LEVEL] = "info"
+    """Minimum level logged to stderr: debug, info, warning or error."""
+    log_format: Annotated[LogFormat, LOG_FORMAT] = "text"
+    """Log format: text or json."""
 
     @property
     def backups_kept(self) -> timedelta | None:
@@ -193,41 +370,148 @@ class ServerConfig:
             digest.update(b"\1" + self.cell.to_bytes(2, "big"))
         return int.from_bytes(digest.digest(), "big") & NUMBER_MAX
 
+    @classmethod
+    def derive(cls, found: Found) -> None:
+        """Adds the node's identity and addresses, and the defaults that depend on other settings."""
+        sources = found.sources
+        if "join" in sources:
+            _take_from_invitation(found)
+        else:
+            _take_from_members(found)
+        if "initial_auth_file" in sources:
+            found.set_default("require_auth", True, sources["initial_auth_file"])
+        if "flush_interval_ms" in sources:  # otherwise those flushes would be postponed
+            found.set_default("flush_replay_ms", 0, sources["flush_interval_ms"])
+        if "backup_key_file" in sources and sources.keys() & {"backup_directory", "backup_archive_store"}:
+            found.set_default("backup_archive_interval_ms", _ARCHIVE_INTERVAL_MS_DEFAULT, "default")
+
+    def check(self) -> None:
+        """Checks the rules that involve several settings, or the installed software."""
+        self._check_members()
+        self._check_timing()
+        self._check_links()
+        self._check_archive()
+        for key in ("media_s3_endpoint", "media_s3_region"):
+            if key in self.sources and not self.media_store.startswith(S3_SCHEME):
+                self.refuse(key, "is set, but media_store is not an s3:// URL")
+        if self.initial_auth_file is not None and not self.require_auth:
+            self.refuse(
+                "initial_auth_file",
+                "needs require_auth = true, or anonymous clients would be served until it is applied",
+            )
+        if self.tracing_endpoint is not None and (package := _missing_tracing_package()) is not None:
+            self.refuse("tracing_endpoint", f"needs {package}: run pip install '.[tracing]' in the checkout")
+        if self.transport == "nghttp2" and why_unavailable():
+            self.refuse("transport", f"is nghttp2, but {why_unavailable()}")
+
+    def _check_archive(self) -> None:
+        for key in ("backup_s3_endpoint", "backup_s3_region"):
+            if key in self.sources and not self.backup_archive_store.startswith(S3_SCHEME):
+                self.refuse(key, "is set, but backup_archive_store is not an s3:// URL")
+        key = "backup_archive_interval_ms"
+        if not self.backup_archive_interval_ms:
+            return
+        if self.backup_archive_interval_ms < _ARCHIVE_INTERVAL_MS_MIN:
+            self.refuse(key, f"must be 0 or at least {_ARCHIVE_INTERVAL_MS_MIN} milliseconds")
+        if not self.archive_location:
+            self.refuse(key, "needs backup_directory or backup_archive_store")
+        if self.backup_key_file is None:
+            self.refuse(key, "needs backup_key_file, because the archive also holds deleted messages")
+
+    def _check_members(self) -> None:
+        members = self.initial_members.values()
+        counts = Counter(address for each in members for address in (each.client_address, each.peer_address))
+        if twice := [address for address, count in counts.items() if count > 1]:
+            self.refuse("initial_members", f"has {twice[0]} twice; client and peer addresses must be unique")
+
+    def _check_timing(self) -> None:
+        if 2 * self.heartbeat_interval_ms > self.election_timeout_ms:
+            key = "election_timeout_ms" if "election_timeout_ms" in self.sources else "heartbeat_interval_ms"
+            self.refuse(
+                key,
+                f"is invalid: the election timeout ({self.election_timeout_ms} ms) must be at least twice "
+                f"the heartbeat interval ({self.heartbeat_interval_ms} ms)",
+            )
+
+    def _check_links(self) -> None:
+        """Requires a complete TLS configuration or an explicit opt-out, because a partial one protects
+        nothing."""
+        if self.client_address == self.peer_address:
+            self.refuse(
+                "peer_address", f"is {self.peer_address}, which is also client_address; use two ports"
+            )
+        self.check_together("tls_cert_file", "tls_key_file")
+        self.check_together("peer_tls_cert_file", "peer_tls_key_file", "peer_tls_ca_file")
+        self.check_needs("tls_client_ca_file", "tls_cert_file")
+        self.check_needs("tls_issuer_file", "tls_cert_file")
+        self.check_needs("peer_tls_issuer_file", "peer_tls_cert_file")
+        if self.tls_client_ca_file is not None and self.tls_client_ca_file == self.peer_tls_ca_file:
+            self.refuse(
+                "peer_tls_ca_file",
+                "is also tls_client_ca_file, so any client could impersonate a member; use separate CAs",
+            )
+        if self.insecure and self.tls_cert_file and self.peer_tls_cert_file:
+            self.refuse("insecure", "is true, but both ports use TLS; remove the setting")
+        for key, certificate in {
+            "client_address": "tls_cert_file",
+            "peer_address": "peer_tls_cert_file",
+        }.items():
+            if not self.insecure and certificate not in self.sources:
+                self._check_loopback(key, certificate)
+
+    def _check_loopback(self, key: str, certificate: str) -> None:
+        """Refuses this node's or a member's address of a plaintext port, unless it is a loopback address."""
+        of_members = [("initial_members", getattr(each, key)) for each in self.initial_members.values()]
+        for where, address in [(key, getattr(self, key)), *of_members]:
+            if not is_loopback(address):
+                self.refuse(
+                    where,
+                    f"has {address}, which other machines can reach, and connections would be plaintext; set "
+                    f"{certificate} and the related TLS settings (see `kvraft certs`), use a loopback "
+                    "address such as 127.0.0.1, or, on a trusted network, set insecure = true (--insecure)",
+                )
+
+
+KEYS: Mapping[str, Kind] = {key: each.kind for key, each in reader.declared(ServerConfig).items()}
+
+
+def _take_from_invitation(found: Found) -> None:
+    """Sets the node's identity and addresses. Only the addresses may differ from the invitation's."""
+    invitation, source = found.values["join"], found.sources["join"]
+    if "initial_members" in found.values:
+        raise ConfigError(
+            f"{source} cannot be combined with initial_members; a node bootstraps a cluster or joins one"
+        )
+    for key in ("node_id", "cluster_name", "cell", "client_address", "peer_address"):
+        found.set_default(key, getattr(invitation, key), source)
+    for key in ("node_id", "cluster_name", "cell"):
+        if (own := found.values[key]) != (invited := getattr(invitation, key)):
+            raise ConfigError(f"{found.sources[key]} is {own!r}, but the invitation is for {invited!r}")
+
+
+def _take_from_members(found: Found) -> None:
+    """Sets the listen addresses to those that the node advertises."""
+    found.require("node_id", "cluster_name", "data_dir", "initial_members")
+    node_id, members, sources = found.values["node_id"], found.values["initial_members"], found.sources
+    if not members:
+        raise ConfigError(f"{sources['initial_members']} is empty; list every member, this node included")
+    if node_id not in members:
+        ids = ", ".join(map(str, members))
+        raise ConfigError(f"{sources['node_id']} is {node_id}, which is not a member; the members are {ids}")
+    for key in ("client_address", "peer_address"):
+        found.set_default(key, getattr(members[node_id], key), sources["initial_members"])
+
 
 def load_config(
-    *,
-    file: Path | None,
-    environment: Mapping[str, str],
-    flags: Mapping[str, str],
-    ignored_flags: Sequence[str] = (),
-) -> tuple[ServerConfig, Mapping[str, str]]:
-    """Reads and checks everything. Returns it, and where each key was found that was set. `flags` are texts
-    by key, with members as in KVRAFT_INITIAL_MEMBERS. Raises ConfigError."""
-    found = _Found()
-    if file is not None:
-        found.read_file(file)
-    # Other names that begin with KVRAFT_ are not ours to judge: Kubernetes makes up KVRAFT_PORT for a
-    # service called kvraft, and kvctl has its own.
-    for key in (*KEYS, *removed.NODE, removed.DEFAULTS):
-        if (variable := environment_variable(key)) in environment:
-            found.read_text(f"environment variable {variable}", key, environment[variable])
-    for key, text in flags.items():
-        found.read_text(flag(key), key, text)
-    found.notices += map(removed.notice, ignored_flags)
-    return found.config(), found.sources
+    *, file: Path | None, environment: Mapping[str, str], flags: Mapping[str, str]
+) -> tuple[ServerConfig, Mapping[str, object]]:
+    """Returns a node's settings, and the source of each key that is set. Raises ConfigError."""
+    config = reader.load(ServerConfig, file, environment, flags)
+    return config, config.sources
 
 
-def reloaded(running: ServerConfig, found: ServerConfig) -> ServerConfig:
-    """Returns the configuration to use after a reload. Raises ConfigError if a key outside `RELOADABLE` has
-    changed."""
-    changed = {key for key in KEYS if getattr(running, key) != getattr(found, key)}
-    if others := sorted(changed - RELOADABLE):
-        raise ConfigError(f"{', '.join(others)} changed, which needs a restart; no setting was applied")
-    return found
-
-
-def as_toml(config: ServerConfig, sources: Mapping[str, str]) -> Iterator[str]:
-    """Yields a line for each key: as it stands in a file, and where it was found."""
+def as_toml(config: ServerConfig) -> Iterator[str]:
+    """Yields a line of TOML for each key, with its source as a comment."""
     for key in KEYS:
         value = getattr(config, key)
         if key == "join" and value is not None:
@@ -235,7 +519,7 @@ def as_toml(config: ServerConfig, sources: Mapping[str, str]) -> Iterator[str]:
         elif value in (None, "", {}):
             yield f"# {key} is not set"
         else:
-            yield f"{key} = {_toml(value)}   # {sources.get(key, 'default')}"
+            yield f"{key} = {_toml(value)}   # {config.sources.get(key, 'default')}"
 
 
 def _toml(value: object) -> str:
@@ -248,16 +532,6 @@ def _toml(value: object) -> str:
     return json.dumps(value if isinstance(value, (bool, int, float)) else str(value), ensure_ascii=False)
 
 
-def environment_variable(key: str) -> str:
-    """Returns the variable that sets a key."""
-    return f"KVRAFT_{key.upper()}"
-
-
-def flag(key: str) -> str:
-    """The flag of `kvraft serve` that sets a key."""
-    return "--initial-member" if key == "initial_members" else f"--{key.replace('_', '-')}"
-
-
 def _missing_tracing_package() -> str | None:
     """Returns the first package of the `tracing` extra that is not installed, if any."""
     for module, package in _TRACING_PACKAGES.items():
@@ -267,224 +541,3 @@ def _missing_tracing_package() -> str | None:
         except ModuleNotFoundError:
             return package
     return None
-
-
-class _Found:
-    """The values found so far, and where each came from."""
-
-    def __init__(self) -> None:
-        self._values: dict[str, Any] = {}
-        self.sources: dict[str, str] = {}
-        """The source of each value."""
-        self.notices: list[str] = []
-        self._defaults_source: str | None = None
-
-    def read_file(self, path: Path) -> None:
-        try:
-            table = text_files.parse_toml(text_files.read_settings(path))
-        except OSError as error:
-            raise ConfigError(f"{path}: cannot be read: {error.strerror}") from None
-        except ValueError as error:
-            raise ConfigError(f"{path}: invalid TOML: {error}") from None
-        names: dict[str, str] = {}
-        for name, value in table.items():
-            key = name.lower()
-            if table[names.setdefault(key, name)] != value:
-                raise ConfigError(f"{path}: {names[key]} and {name} are the same setting; keep only {key}")
-            if key in KEYS:
-                self._read(f"{path}: {name}", key, value, KEYS[key].from_toml)
-            elif key in (*removed.NODE, removed.DEFAULTS):
-                self._note_removed(f"{path}: {name}", key)
-            else:
-                raise ConfigError(
-                    f"{path}: unknown key {name!r}{did_you_mean(key, KEYS)}; valid keys are {', '.join(KEYS)}"
-                )
-
-    def read_text(self, source: str, key: str, text: str) -> None:
-        if key in KEYS:
-            self._read(source, key, text, KEYS[key].from_text)
-        else:
-            self._note_removed(source, key)
-
-    def _note_removed(self, source: str, key: str) -> None:
-        if key == removed.DEFAULTS:
-            self._defaults_source = source
-            self.notices.append(removed.defaults_notice(source))
-        else:
-            self.notices.append(removed.notice(source))
-
-    def _read(self, source: str, key: str, value: object, read: Callable[[Any], Any]) -> None:
-        try:
-            self._values[key] = read(value)
-        except ConfigError as error:
-            raise ConfigError(f"{source}: {error}") from None
-        except OSError as error:
-            raise ConfigError(f"{source} is {value!r}, which cannot be accessed: {error.strerror}") from None
-        except (ValueError, LookupError):
-            raise ConfigError(f"{source} is {value!r}; it must be {KEYS[key].allowed}") from None
-        self.sources[key] = source
-
-    def config(self) -> ServerConfig:
-        """Returns the whole, checked across its parts."""
-        values = self._values
-        if "join" in values:
-            self._accept(values["join"])
-        for key in (
-            "node_id",
-            "cluster_name",
-            "data_dir",
-            *(() if "join" in values else ("initial_members",)),
-        ):
-            if key not in values:
-                raise ConfigError(
-                    f"{key} is not set; set it in the configuration file, with {environment_variable(key)} "
-                    f"or with {flag(key)}: {KEYS[key].allowed}"
-                )
-        node_id = values["node_id"]
-        if "join" not in values:
-            members: dict[int, MemberAddresses] = dict(sorted(values["initial_members"].items()))
-            values["initial_members"] = members
-            self._check_members(members)
-            if node_id not in members:
-                ids = ", ".join(map(str, members))
-                self._refuse("node_id", f"is {node_id}, which is not a member; the members are {ids}")
-            self._default("initial_members", members[node_id], "client_address", "peer_address")
-        self._derive_defaults()
-        config = ServerConfig(**values, notices=tuple(self.notices))
-        self._check_timing(config)
-        self._check_links(config)
-        self._check_archive(config)
-        for key in ("media_s3_endpoint", "media_s3_region"):
-            if key in values and not config.media_store.startswith(S3_SCHEME):
-                self._refuse(key, "is set, but media_store is not an s3:// URL")
-        if config.initial_auth_file is not None and not config.require_auth:
-            self._refuse(
-                "initial_auth_file",
-                "needs require_auth = true, or anonymous clients would be served until it is applied",
-            )
-        if config.tracing_endpoint is not None and (package := _missing_tracing_package()) is not None:
-            self._refuse("tracing_endpoint", f"needs {package}: run pip install '.[tracing]' in the checkout")
-        if config.transport == "nghttp2" and why_unavailable():
-            self._refuse("transport", f"is nghttp2, but {why_unavailable()}")
-        return config
-
-    def _derive_defaults(self) -> None:
-        """Adds the defaults that depend on other settings."""
-        sources = self.sources
-        if self._defaults_source is not None:
-            self._derive("require_auth", True, self._defaults_source)
-        if "initial_auth_file" in sources:
-            self._derive("require_auth", True, sources["initial_auth_file"])
-        if "flush_interval_ms" in sources:  # otherwise those flushes would be postponed
-            self._derive("flush_replay_ms", 0, sources["flush_interval_ms"])
-        if "backup_key_file" in sources and sources.keys() & {"backup_directory", "backup_archive_store"}:
-            self._derive("backup_archive_interval_ms", _ARCHIVE_INTERVAL_MS_DEFAULT, "default")
-
-    def _derive(self, key: str, value: object, source: str) -> None:
-        """Sets a key, unless it is set explicitly."""
-        if key not in self._values:
-            self._values[key], self.sources[key] = value, source
-
-    def _check_archive(self, config: ServerConfig) -> None:
-        for key in ("backup_s3_endpoint", "backup_s3_region"):
-            if key in self._values and not config.backup_archive_store.startswith(S3_SCHEME):
-                self._refuse(key, "is set, but backup_archive_store is not an s3:// URL")
-        key = "backup_archive_interval_ms"
-        if not config.backup_archive_interval_ms:
-            return
-        if config.backup_archive_interval_ms < _ARCHIVE_INTERVAL_MS_MIN:
-            self._refuse(key, f"must be 0 or at least {_ARCHIVE_INTERVAL_MS_MIN} milliseconds")
-        if not config.archive_location:
-            self._refuse(key, "needs backup_directory or backup_archive_store")
-        if config.backup_key_file is None:
-            self._refuse(key, "needs backup_key_file, because the archive also holds deleted messages")
-
-    def _accept(self, invitation: Invitation) -> None:
-        """Takes settings from the invitation. The configuration may omit them, but must not contradict
-        them."""
-        if "initial_members" in self._values:
-            self._refuse(
-                "join",
-                "cannot be combined with initial_members; a node either bootstraps a cluster or joins one",
-            )
-        self._default("join", invitation, "node_id", "cluster_name", "client_address", "peer_address")
-        self._default("join", invitation, "cell")
-        for key in ("node_id", "cluster_name", "cell"):
-            if self._values[key] != getattr(invitation, key):
-                self._refuse(
-                    key, f"is {self._values[key]!r}, but the invitation is for {getattr(invitation, key)!r}"
-                )
-
-    def _default(self, source: str, values: MemberAddresses | Invitation, *keys: str) -> None:
-        """Takes the keys that are not set explicitly from `source`."""
-        for key in keys:
-            self._derive(key, getattr(values, key), self.sources[source])
-
-    def _check_members(self, members: Mapping[int, MemberAddresses]) -> None:
-        if not members:
-            self._refuse("initial_members", "is empty; list every member, this node included")
-        seen: set[str] = set()
-        for member in members.values():
-            for address in (member.client_address, member.peer_address):
-                if address in seen:
-                    self._refuse(
-                        "initial_members", f"has {address} twice; client and peer addresses must be unique"
-                    )
-                seen.add(address)
-
-    def _check_timing(self, config: ServerConfig) -> None:
-        if 2 * config.heartbeat_interval_ms > config.election_timeout_ms:
-            key = "election_timeout_ms" if "election_timeout_ms" in self.sources else "heartbeat_interval_ms"
-            self._refuse(
-                key,
-                f"is invalid: the election timeout ({config.election_timeout_ms} ms) must be at least twice "
-                f"the heartbeat interval ({config.heartbeat_interval_ms} ms)",
-            )
-
-    def _check_links(self, config: ServerConfig) -> None:
-        """Requires a complete TLS configuration or an explicit opt-out, because a partial one protects
-        nothing."""
-        if config.client_address == config.peer_address:
-            self._refuse(
-                "peer_address", f"is {config.peer_address}, which is also client_address; use two ports"
-            )
-        self._check_complete("tls_cert_file", "tls_key_file", with_them="tls_client_ca_file")
-        self._check_complete("peer_tls_cert_file", "peer_tls_key_file", "peer_tls_ca_file")
-        self._check_complete("tls_cert_file", with_them="tls_issuer_file")
-        self._check_complete("peer_tls_cert_file", with_them="peer_tls_issuer_file")
-        if config.tls_client_ca_file is not None and config.tls_client_ca_file == config.peer_tls_ca_file:
-            self._refuse(
-                "peer_tls_ca_file",
-                "is also tls_client_ca_file, so any client could impersonate a member; use separate CAs",
-            )
-        plaintext = {
-            "client_address": config.tls_cert_file is None,
-            "peer_address": config.peer_tls_cert_file is None,
-        }
-        if config.insecure:
-            if not any(plaintext.values()):
-                self._refuse("insecure", "is true, but both ports use TLS; remove the setting")
-            return
-        for key in (key for key, is_plaintext in plaintext.items() if is_plaintext):
-            certificate = "tls_cert_file" if key == "client_address" else "peer_tls_cert_file"
-            named = [(key, getattr(config, key))]
-            named += [("initial_members", getattr(each, key)) for each in config.initial_members.values()]
-            for where, address in named:
-                if not is_loopback(address):
-                    self._refuse(
-                        where,
-                        f"has {address}, which other machines can reach, and connections would be "
-                        f"plaintext; set {certificate} and the related TLS settings (see `kvraft certs`), "
-                        "use a loopback address such as 127.0.0.1, or, on a trusted network, set insecure "
-                        "= true (--insecure)",
-                    )
-
-    def _check_complete(self, *keys: str, with_them: str = "") -> None:
-        """Refuses some of these without the others; `with_them` may be left out, and needs them."""
-        there = [key for key in (*keys, with_them) if key in self._values]
-        missing = [key for key in keys if key not in self._values]
-        if there and missing:
-            self._refuse(there[0], f"is set, but {missing[0]} is not: set both or neither")
-
-    def _refuse(self, key: str, problem: str) -> NoReturn:
-        raise ConfigError(f"{self.sources[key]} {problem}")

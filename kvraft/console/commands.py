@@ -1,18 +1,26 @@
 """`kvraft console`"""
 
-from __future__ import annotations
-
-from typing import Any
+from dataclasses import dataclass
+from typing import Annotated, Any
 
 import click
 
+from kvraft.config.flags import read_flags_or_refuse, setting_flags
+from kvraft.config.values import ADDRESS
 from kvraft.process.usage import refuse, refuse_missing_extra
-from kvraft.proxy.web import WebSettings, begin, web_flags
+from kvraft.proxy.web import WebSettings, begin
 from kvraft.tls.files import TlsError
 
 
+@dataclass(frozen=True, kw_only=True)
+class ConsoleSettings(WebSettings):
+    """All settings of `kvraft console`."""
+
+    listen: Annotated[str, ADDRESS] = "127.0.0.1:8081"
+
+
 @click.command()
-@web_flags(listen="127.0.0.1:8081")
+@setting_flags(ConsoleSettings)
 def console(**flags: Any) -> None:
     """Run the web console for operators.
 
@@ -28,7 +36,7 @@ def console(**flags: Any) -> None:
         from kvraft.proxy.web_server import serve
     except ModuleNotFoundError as error:
         refuse_missing_extra(error, "console")
-    settings = WebSettings(**flags)
+    settings = read_flags_or_refuse(ConsoleSettings, flags)
     begin(settings)
     try:
         app = application(settings)

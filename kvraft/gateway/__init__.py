@@ -39,7 +39,5 @@ It is stateless and has no permissions of its own: each client's credentials are
     workers          several processes on one port
     worker_metrics   their combined metrics and health probes
     settings         parsed command-line flags
-    config_file      reads them from a TOML file
-    former_settings  removed settings that are still accepted
     commands         `kvraft gateway`
 """

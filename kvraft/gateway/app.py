@@ -52,7 +52,7 @@ class Gateway:
         """Runs on the event loop when the application starts."""
         self.check_config: Callable[[], None] = lambda: None
         """Raises ValueError if the configuration file no longer has the settings in use."""
-        self._hook = Authorizer(settings) if settings.has_hook else None
+        self._hook = None if settings.hook_url is None else Authorizer(settings)
         if self._hook is not None:  # without auth, every caller would be an exempt service
             settings = replace(settings, require_auth=True)
         self._backend = backend

@@ -11,18 +11,22 @@ The parent opens all of them first, so the worker that starts first does not get
 from __future__ import annotations
 
 import asyncio
+import base64
 import os
+import pickle
 import signal
 import socket
 import sys
 import threading
 from collections.abc import Callable
 from contextlib import ExitStack, suppress
+from dataclasses import replace
 from typing import NamedTuple
 
 import structlog
 
 from kvraft.gateway import worker_metrics
+from kvraft.gateway.settings import GatewaySettings
 from kvraft.process import exit_codes, reload_socket, signals
 from kvraft.process.supervisor import Supervisor
 from kvraft.proxy.web import STOP_GRACE_S
@@ -37,6 +41,8 @@ _STOP_S = 2 * STOP_GRACE_S + 2
 """Streams and then requests each get the grace period."""
 _BACKLOG = 1_024
 _SOCKETS = "KVRAFT_WORKER_SOCKETS"
+_SETTINGS = "KVRAFT_WORKER_SETTINGS"
+"""Has the settings that the parent validated. The file may have changed when a worker is replaced."""
 
 _log = structlog.get_logger(__name__)
 
@@ -48,15 +54,16 @@ class Sockets(NamedTuple):
     metrics: socket.socket | None
 
 
-def become_worker() -> Sockets | None:
-    """Ties this process to its parent and returns the inherited sockets, or None if it is not a worker."""
+def become_worker() -> tuple[GatewaySettings, Sockets] | None:
+    """Ties this process to its parent, and returns its settings and sockets, or None if it is no worker."""
     descriptors = os.environ.pop(_SOCKETS, "").split()
     if not descriptors:
         return None
     signals.ignore_repeats()  # terminals and systemd signal the workers too
     threading.Thread(target=_exit_with_parent, name="kvraft-parent", daemon=True).start()
     clients, *metrics = (socket.socket(fileno=int(each)) for each in descriptors)
-    return Sockets(clients, metrics[0] if metrics else None)
+    settings = pickle.loads(base64.b64decode(os.environ.pop(_SETTINGS)))  # noqa: S301 - from the parent
+    return settings, Sockets(clients, metrics[0] if metrics else None)
 
 
 def _exit_with_parent() -> None:
@@ -96,16 +103,19 @@ async def _kill_if_hung(
         process.kill()
 
 
-def supervise(count: int, sockets: Sockets, reload_problem: Callable[[], str | None]) -> int:
+def supervise(settings: GatewaySettings, sockets: Sockets, reload_problem: Callable[[], str | None]) -> int:
     """Runs workers until a signal stops them, and returns the exit code. `reload_problem` returns why the
     workers cannot reload, if so. Raises OSError."""
-    return asyncio.run(_Parent(count, sockets, reload_problem).run())
+    return asyncio.run(_Parent(settings, sockets, reload_problem).run())
 
 
 class _Parent:
-    def __init__(self, count: int, sockets: Sockets, reload_problem: Callable[[], str | None]) -> None:
+    def __init__(
+        self, settings: GatewaySettings, sockets: Sockets, reload_problem: Callable[[], str | None]
+    ) -> None:
         self._sockets, self._reload_problem = sockets, reload_problem
-        self._started = [asyncio.Event() for _ in range(count)]
+        self._settings = replace(settings, sources={}, notices=())
+        self._started = [asyncio.Event() for _ in range(settings.workers)]
         self._address = sockets.clients.getsockname()
         self._family = sockets.clients.family
         if sys.platform == "linux":
@@ -143,7 +153,7 @@ class _Parent:
         """The gateway is ready once every worker has started. The watchdog covers only this process."""
         for started in self._started:
             await started.wait()
-        with self._systemd.serving():
+        with self._systemd.serving(self._settings.watchdog_s):
             await self._stopped.wait()
 
     def _reload(self) -> str | None:
@@ -217,10 +227,11 @@ class _Parent:
                 metrics = stack.enter_context(socket.create_server((worker_metrics.HOST, 0)))
                 self._metrics_ports[index] = metrics.getsockname()[1]
                 descriptors.append(metrics.fileno())
+            settings = base64.b64encode(pickle.dumps(self._settings)).decode()
             return await asyncio.create_subprocess_exec(
                 sys.executable,
                 *sys.orig_argv[1:],
                 stdin=stdin.fileno(),
-                env={**os.environ, _SOCKETS: " ".join(map(str, descriptors))},
+                env={**os.environ, _SOCKETS: " ".join(map(str, descriptors)), _SETTINGS: settings},
                 pass_fds=descriptors,
             )

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 from pathlib import Path
 
-from kvraft.config.settings import flag
+from kvraft.config.reader import flag
 
 HOSTS = ("127.0.0.1", "localhost")
 

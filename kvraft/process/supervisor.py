@@ -9,15 +9,9 @@ import os
 import socket
 from collections.abc import Iterator
 
-import structlog
-
 from kvraft.process import inheritance
 
-WATCHDOG_VARIABLE = "KVRAFT_WATCHDOG_SEC"
-"""The watchdog's timeout in the units of gateways and push workers."""
 _NOTIFY_INTERVAL_S = 0.5
-
-_log = structlog.get_logger(__name__)
 
 
 class Supervisor:
@@ -38,13 +32,14 @@ class Supervisor:
                 systemd.sendto(state.encode(), socket.MSG_DONTWAIT, self._address)
 
     @contextlib.contextmanager
-    def serving(self) -> Iterator[None]:
+    def serving(self, watchdog_s: float) -> Iterator[None]:
         """Reports readiness, notifies the watchdog as long as the event loop runs, and finally reports the
-        shutdown."""
+        shutdown. A `watchdog_s` of 0 starts no watchdog."""
         if not self._address:
             yield
             return
-        self._start_watchdog()
+        if watchdog_s and "WATCHDOG_USEC" not in os.environ:  # the unit's `WatchdogSec` takes precedence
+            self.notify(f"WATCHDOG_USEC={round(watchdog_s * 1_000_000)}")
         self.notify("READY=1")
         notifying = asyncio.create_task(self._notify_watchdog())
         try:
@@ -52,15 +47,6 @@ class Supervisor:
         finally:
             notifying.cancel()
             self.notify("STOPPING=1")
-
-    def _start_watchdog(self) -> None:
-        if "WATCHDOG_USEC" in os.environ:  # the unit has `WatchdogSec`, which takes precedence
-            return
-        seconds = os.environ.get(WATCHDOG_VARIABLE) or "0"
-        if not seconds.isdecimal():
-            _log.error(f"no watchdog: {WATCHDOG_VARIABLE} must be a whole number of seconds", value=seconds)
-        elif int(seconds):
-            self.notify(f"WATCHDOG_USEC={int(seconds) * 1_000_000}")
 
     async def _notify_watchdog(self) -> None:
         while True:

@@ -18,7 +18,7 @@ Modules:
     budget       the memory budget for request bodies
     parsing      bounds on the cost of parsing and decompression
     problems     error mapping for every route
-    web          shared command-line flags
+    web          shared settings
     web_server   the HTTP server
     h2corn_workarounds  its connections, TLS and WebSockets, which h2corn cannot be left to handle
 """

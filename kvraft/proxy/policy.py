@@ -1,27 +1,18 @@
-"""A gateway's limits on its callers, in addition to the nodes' permissions: `--policy-file`, in TOML.
+"""A gateway's limits on its callers, in addition to the nodes' permissions: `--policy-file`."""
 
-    methods = ["SendMessage", "PullMessages", "AcknowledgeMessages"]   # all others are refused
-    requests_per_second = 50       # of one token
-    streams_max = 5                # of one token, at a time; 0: unlimited
-    request_bytes_max = "64KiB"    # or a number of bytes
-
-What is left out is not limited, except for the streams of a token. Callers without a token count as one.
-"""
-
-from __future__ import annotations
-
-from dataclasses import dataclass, fields, replace
+from dataclasses import dataclass, replace
 from functools import cache
 from pathlib import Path
+from typing import Annotated
 
 import structlog
 
-from kvraft.api import text_files
 from kvraft.api.errors import RequestError
 from kvraft.api.operations import carried, names_of_rpcs, operations
 from kvraft.api.reasons import Reason
-from kvraft.api.units import parse_size
 from kvraft.client.errors import PermissionDenied, ResourceExhausted
+from kvraft.config import reader
+from kvraft.config.values import ExplainedError, integer, list_of, size
 from kvraft.v1.pipeline_pb2 import WriteCommand
 from kvraft.v1.user_data_pb2 import UserDataCommand
 from kvraft.wire.rate_limit import Pace
@@ -38,14 +29,21 @@ def _pipeline_methods() -> frozenset[str]:
     return frozenset({"Get", *(operations()[each].name for each in commands)})
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Policy:
-    """The settings of the file."""
+def _read_methods(names: list[str]) -> tuple[str, ...]:
+    for number, name in enumerate(names, 1):
+        if name not in names_of_rpcs().values():
+            raise ExplainedError(f"item {number} is not the name of an RPC")
+    return tuple(names)
 
-    methods: tuple[str, ...] | None = None
-    requests_per_second: int | None = None
-    streams_max: int | None = None
-    request_bytes_max: int | None = None
+
+@dataclass(frozen=True, kw_only=True)
+class Policy(reader.BaseSettings):
+    """The settings of the file. None means unlimited."""
+
+    methods: Annotated[tuple[str, ...] | None, list_of("a list of RPC names", "RPC", _read_methods)] = None
+    requests_per_second: Annotated[int | None, integer(1, 1 << 40)] = None
+    streams_max: Annotated[int | None, integer(0, 1 << 40)] = None
+    request_bytes_max: Annotated[int | None, size(1, 1 << 50)] = None
     is_streams_max_default: bool = False
     """Then it spares the callers without a token, who may be all users of an open cluster. Not a key."""
 
@@ -53,7 +51,7 @@ class Policy:
         """Returns the size limit of a request, given its limit without a policy."""
         return usual if self.request_bytes_max is None else min(self.request_bytes_max, usual)
 
-    def allowance(self, *, is_anonymous: bool = False) -> Allowance:
+    def allowance(self, *, is_anonymous: bool = False) -> "Allowance":
         """Returns the allowance of a new caller."""
         return Allowance(
             replace(self, streams_max=0) if is_anonymous and self.is_streams_max_default else self
@@ -107,33 +105,10 @@ def _too_much(reason: Reason, what: str) -> ResourceExhausted:
 
 
 def read_policy(path: Path | None) -> Policy:
-    """Reads a policy file, if there is one. Raises ValueError, which names what is wrong."""
-    try:
-        found = {} if path is None else text_files.parse_toml(text_files.read_settings(path))
-    except OSError as error:
-        raise ValueError(f"{path}: {error.strerror}") from None
-    except ValueError as error:
-        raise ValueError(f"{path}: {error}") from None
-    keys = {field.name for field in fields(Policy)} - {"is_streams_max_default"}
-    if unknown := found.keys() - keys:
-        raise ValueError(f"{path}: unknown setting {min(unknown)}")
-    methods = found.pop("methods", None)
-    if methods is not None:
-        if not isinstance(methods, list):
-            raise ValueError(f"{path}: methods must be a list of RPC names")
-        if strange := [each for each in methods if each not in names_of_rpcs().values()]:
-            raise ValueError(f"{path}: methods: unknown RPC {strange[0]}")
-    if isinstance(size := found.get("request_bytes_max"), str):
-        try:
-            found["request_bytes_max"] = int(parse_size(size))
-        except ValueError as error:
-            raise ValueError(f"{path}: request_bytes_max: {error}") from None
-    for name, value in found.items():
-        may_be_off = name == "streams_max"
-        if type(value) is not int or value < (0 if may_be_off else 1):
-            raise ValueError(f"{path}: {name} must be a positive integer{' or 0' * may_be_off}")
-    if methods is not None and "Pipeline" in methods and _pipeline_methods().isdisjoint(methods):
+    """Reads a policy file, if there is one. Raises ConfigError."""
+    policy = reader.load(Policy, path, environment={}, flags={})
+    if policy.methods and "Pipeline" in policy.methods and _pipeline_methods().isdisjoint(policy.methods):
         _log.warning("the policy lists Pipeline but none of its methods, so every call in it is refused")
-    if "streams_max" not in found:
-        found |= {"streams_max": DEFAULT_STREAMS_MAX, "is_streams_max_default": True}
-    return Policy(methods=None if methods is None else tuple(methods), **found)
+    if policy.streams_max is None:
+        return replace(policy, streams_max=DEFAULT_STREAMS_MAX, is_streams_max_default=True)
+    return policy

@@ -92,7 +92,9 @@ def serve(
     collect_rarely()
     try:
         uvloop.run(
-            _serve(app, serving(app, when_full, settings, listening, watched, control=control), control)
+            _serve(
+                app, serving(app, when_full, settings, listening, watched, control=control), settings, control
+            )
         )
     except* TlsError as errors:
         refuse(str(errors.exceptions[0]))
@@ -153,7 +155,9 @@ def _config(settings: WebSettings, private: socket.socket) -> Config:
     )
 
 
-async def _serve(app: ASGIApp, server: AbstractAsyncContextManager[None], control: Control | None) -> None:
+async def _serve(
+    app: ASGIApp, server: AbstractAsyncContextManager[None], settings: WebSettings, control: Control | None
+) -> None:
     loop, stopped = asyncio.get_running_loop(), asyncio.Event()
     signals.on_stop(lambda: loop.call_soon_threadsafe(stopped.set))
     systemd = Supervisor()  # before h2corn starts, which would report each of its servers as the process
@@ -162,7 +166,7 @@ async def _serve(app: ASGIApp, server: AbstractAsyncContextManager[None], contro
             signals.on_reload(lambda: loop.call_soon_threadsafe(control.reload))
             await stack.enter_async_context(reload_socket.listening(partial(_reload, control)))
         async with _lifespan(app), server:
-            with systemd.serving():
+            with systemd.serving(settings.watchdog_s):
                 await stopped.wait()
 
 

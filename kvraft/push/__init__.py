@@ -5,7 +5,7 @@ Modules:
     worker              leases entries, sends them and reports the outcomes; start here
     commands            the command line
     process             runs the worker with its probes, or sends a test notification
-    config              the configuration file
+    config              the settings
     keys                signing keys
     provider            what all providers share: notifications, outcomes and cached credentials
     apns, fcm, webpush  each provider's requests and responses

@@ -3,76 +3,58 @@
 from __future__ import annotations
 
 import asyncio
-import os
 import sys
-from collections.abc import Iterator
-from dataclasses import replace
+from collections.abc import Mapping
 from pathlib import Path
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 
 import click
 import structlog
 
-from kvraft.api import removed
 from kvraft.api.addresses import AddressError, listen
+from kvraft.config.flags import given, read_flags, setting_flags
+from kvraft.config.reader import declared
 from kvraft.process import exit_codes
 from kvraft.process.logs import configure_logs
-from kvraft.process.usage import EXISTING_FILE, UserPath, refuse, refuse_missing_extra
+from kvraft.process.usage import UserPath, refuse, refuse_missing_extra
+from kvraft.push.config import Config
 from kvraft.tls.files import TlsError
 
 if TYPE_CHECKING:
     from kvraft.client import Client
-    from kvraft.push.config import Config
 
-_config_option = click.option("--config", "file", type=EXISTING_FILE, help="The TOML file. Required.")
-_defaults_option = click.option("--defaults", hidden=True)
-_DEFAULTS_VARIABLE = "KVRAFT_DEFAULTS"
+_flags = setting_flags(Config, declared(Config).keys() - {"providers"})
 
 
-def _notices(config: Config, defaults: str | None) -> Iterator[str]:
-    """Yields a message for each removed setting in use."""
-    yield from (removed.notice(f"the key {key}") for key in config.ignored_keys)
-    if defaults or click.get_current_context().meta.get("push.defaults"):
-        yield removed.notice("--defaults")
-    if os.environ.get(_DEFAULTS_VARIABLE):
-        yield removed.notice(_DEFAULTS_VARIABLE)
-
-
-def _load(file: Path | None, token_file: Path | None = None) -> tuple[Config, Client]:
-    """Exits if the extra is missing or a setting is wrong."""
+def _load(flags: Mapping[str, Any]) -> tuple[Config, Client]:
+    """Returns the settings and their client. Exits if the extra is missing or a setting is invalid."""
     try:
-        from kvraft.push import config, https, process
+        from kvraft.push import https, process
     except ModuleNotFoundError as error:
         refuse_missing_extra(error, "push")
-    if (file := file or click.get_current_context().meta.get("push.config")) is None:
+    if "file" not in (flags := click.get_current_context().meta[__name__] | given(flags)):
         raise click.UsageError("Missing option '--config'.")
     try:
-        settings = config.read(file)
+        config = read_flags(Config, flags)
         https.check_authorities()
-        return settings, process.client_of(replace(settings, token_file=token_file or settings.token_file))
+        return config, process.client_of(config)
     except (ValueError, OSError, TlsError) as error:
         refuse(str(error))
 
 
 @click.group(invoke_without_command=True, subcommand_metavar="[COMMAND [ARGS]...]")
-@_config_option
-@_defaults_option
+@_flags
 @click.pass_context
-def push(context: click.Context, file: Path | None, defaults: str | None) -> None:
+def push(context: click.Context, /, **flags: Any) -> None:
     """Send push notifications through APNs, FCM and Web Push.
 
     The worker is stateless, so you can run any number of instances. It needs the permission write:push-feed.
     `kvraft init --add push` writes its configuration. Relative paths start at the file's directory.
 
     \b
-    endpoints = "10.0.0.1:7001,10.0.0.2:7001"  # default: $KVRAFT_ENDPOINTS
-    ca_file = "ca.pem"                  # for TLS; cert_file and key_file for mTLS
-    token_file = "token"                # reloaded when it changes
-    metrics_address = "127.0.0.1:9601"  # /metrics, /livez, /readyz; default: none
-    ttl = "1d"                          # how long providers store an alert
-    badge_excludes_muted = true         # false: the badge counts muted chats
-    log_level = "info"
-    log_format = "text"
+    endpoints = "10.0.0.1:7001,10.0.0.2:7001"
+    ca_file = "ca.pem"
+    token_file = "token"
 
     \b
     [providers.apns]         # the name with which devices set their tokens
@@ -93,16 +75,16 @@ def push(context: click.Context, file: Path | None, defaults: str | None) -> Non
     subject = "mailto:ops@example.org"
     allowed_hosts = ["push.example.org"]  # with subdomains; default: the browsers' services
     """
+    context.meta[__name__] = given(flags)  # they also apply to a subcommand
     if context.invoked_subcommand is not None:
-        context.meta.update({"push.config": file, "push.defaults": defaults})
         return
-    config, client = _load(file)
+    config, client = _load(flags)
     import uvloop
 
     from kvraft.push import process
 
     configure_logs(level=config.log_level, log_format=config.log_format)
-    for notice in _notices(config, defaults):
+    for notice in config.notices:
         structlog.get_logger(__name__).warning(notice)
     try:
         listening = None if config.metrics_address is None else listen(config.metrics_address)
@@ -112,17 +94,16 @@ def push(context: click.Context, file: Path | None, defaults: str | None) -> Non
 
 
 @push.command()
-@_config_option
-@_defaults_option
-def check(file: Path | None, defaults: str | None) -> None:
+@_flags
+def check(**flags: Any) -> None:
     """Validate the configuration and its keys, without connecting.
 
     It names the settings that are ignored, which are no error.
     """
-    config, _ = _load(file)
+    config, _ = _load(flags)
     for warning in config.warnings():
         click.echo(f"warning: {warning}", err=True)
-    for notice in _notices(config, defaults):
+    for notice in config.notices:
         click.echo(notice, err=True)
     click.echo(f"good: providers {', '.join(config.providers)}")
 
@@ -130,19 +111,19 @@ def check(file: Path | None, defaults: str | None) -> None:
 @push.command()
 @click.argument("user_id", metavar="USER")
 @click.argument("device_id", metavar="[DEVICE]", default="")
-@_config_option
+@setting_flags(Config, keys=())
 @click.option(
     "--token-file",
-    type=EXISTING_FILE,
+    metavar="FILE",
     envvar="KVRAFT_TOKEN_FILE",
     help="A token that can read the user, which the worker's cannot. Default: $KVRAFT_TOKEN_FILE.",
 )
-def test(user_id: str, device_id: str, file: Path | None, token_file: Path | None) -> None:
+def test(user_id: str, device_id: str, **flags: Any) -> None:
     """Send an alert to a user's devices, and print the responses.
 
     Deletes no token. Exits with 1 unless the providers accepted all alerts.
     """
-    config, client = _load(file, token_file)
+    config, client = _load(flags)
     from kvraft.client import KvraftError, PermissionDenied
     from kvraft.push import process
     from kvraft.push.provider import Result

@@ -30,7 +30,7 @@ class Fcm(Provider):
         self._credential = Credential(self._authorize, discard_interval_s=_QUOTA_DELAY_S)
 
     async def send(self, token: str, notification: Notification) -> Outcome:
-        url = f"{self._config.url}/v1/projects/{self._config.project_id}/messages:send"
+        url = f"{self._config.url}/v1/projects/{self._config.account.project_id}/messages:send"
         body = encode({"message": _message(token, notification)})
 
         async def post(bearer: str) -> Response:
@@ -48,17 +48,17 @@ class Fcm(Provider):
 
     async def _authorize(self) -> tuple[str, float, float]:
         """Exchanges a signed JWT for an access token (RFC 7523). Raises CredentialError, NoResponse."""
-        config, now = self._config, int(time.time())
+        account, now = self._config.account, int(time.time())
         claims = {
-            "iss": config.email,
+            "iss": account.email,
             "scope": _SCOPE,
-            "aud": config.token_url,
+            "aud": account.token_url,
             "iat": now,
             "exp": now + 3_600,
         }
-        assertion = jwt.encode(claims, config.key, "RS256", {"kid": config.key_id})
+        assertion = jwt.encode(claims, account.key, "RS256", {"kid": account.key_id})
         response = await self.https.post(
-            config.token_url,
+            account.token_url,
             {"content-type": "application/x-www-form-urlencoded"},
             urlencode({"grant_type": _GRANT, "assertion": assertion}).encode(),
         )

@@ -17,7 +17,7 @@ from kvraft.metrics.http import HttpServer, Request, Response
 from kvraft.process import signals
 from kvraft.process.supervisor import Supervisor
 from kvraft.push.apns import Apns
-from kvraft.push.config import ApnsConfig, Config, FcmConfig
+from kvraft.push.config import ApnsConfig, Config, FcmConfig, WebPushConfig
 from kvraft.push.fcm import Fcm
 from kvraft.push.https import NoResponse
 from kvraft.push.metrics import METRICS, Meters
@@ -42,8 +42,10 @@ async def providers_of(config: Config) -> AsyncIterator[dict[str, Provider]]:
         for name, each in config.providers.items():
             if isinstance(each, ApnsConfig):
                 providers[name] = Apns(each)
-            else:
-                providers[name] = Fcm(each) if isinstance(each, FcmConfig) else WebPush(each)
+            elif isinstance(each, FcmConfig):
+                providers[name] = Fcm(each)
+            elif isinstance(each, WebPushConfig):
+                providers[name] = WebPush(each)
             stack.push_async_callback(providers[name].https.close)
         yield providers
 
@@ -62,7 +64,7 @@ async def serve(config: Config, client: Client, listening: socket.socket | None)
             structlog.get_logger(__name__).warning(warning)
         if listening is not None:
             tasks.create_task(HttpServer(partial(_respond, worker.meters)).serve(listening, stopped))
-        with Supervisor().serving():
+        with Supervisor().serving(config.watchdog_s):
             await worker.run(stop)
         stopped.set()
 

@@ -5,28 +5,24 @@ from __future__ import annotations
 import contextlib
 import re
 import sys
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from dataclasses import fields, replace
 from datetime import datetime
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import TYPE_CHECKING, Any
 
 import click
 
 from kvraft.api import text_files
 from kvraft.api.shard_ranges import parse_ranges
-from kvraft.config.flags import config_flags, read_flags_or_refuse
+from kvraft.config.flags import read_flags_or_refuse, setting_flags
 from kvraft.config.settings import ServerConfig
 from kvraft.process.usage import EXISTING_FILE, UserPath, check_python, refuse
 
 if TYPE_CHECKING:
     from kvraft.restore.options import Options
 
-CommandT = TypeVar("CommandT", bound=Callable[..., Any])
-
-
-def _config_flags_of_restore(command: CommandT) -> CommandT:
-    return config_flags(command, ("node_id", "cluster_name", "cell", "data_dir"))
+_NODE_KEYS = ("node_id", "cluster_name", "cell", "data_dir", "initial_members", "insecure")
 
 
 def _shard_ranges(_context: click.Context, _parameter: click.Parameter, text: str) -> list[int]:
@@ -172,7 +168,7 @@ def recover(
         refuse("--unsafe-new-cluster is required: recovery after quorum loss can lose acknowledged writes")
     config = None
     if file is not None:
-        config, _ = read_flags_or_refuse({"file": file, "initial_members": (), "insecure": False})
+        config = read_flags_or_refuse(ServerConfig, {"file": file})
         if not config.initial_members:
             refuse("--config requires initial_members")
     from kvraft.restore import terminal
@@ -260,7 +256,7 @@ def recover(
 @click.option("--new-token", "new_tokens", multiple=True, callback=_digests, hidden=True)
 @click.option("--new-principal", "new_principals", multiple=True, callback=_pairs, hidden=True)
 @click.option("--new-cell", "new_cells", multiple=True, hidden=True)
-@_config_flags_of_restore
+@setting_flags(ServerConfig, _NODE_KEYS, file_variable="KVRAFT_CONFIG")
 def restore(
     *,
     backup: Path | None,
@@ -300,7 +296,7 @@ def restore(
     given = {each.name: flags.pop(each.name) for each in fields(Options) if each.name in flags}
     options = Options(**given, new_cells=[json_format.Parse(each, Cell()) for each in new_cells])
     _check(options, backup, until)
-    config, _ = read_flags_or_refuse(flags)
+    config = read_flags_or_refuse(ServerConfig, flags)
     if until is None:
         assert backup is not None
         sys.exit(terminal.restore(backup, config, key_file, options))

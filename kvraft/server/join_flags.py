@@ -2,15 +2,14 @@
 
 from __future__ import annotations
 
-from dataclasses import MISSING, fields
-
-from kvraft.config.settings import ServerConfig, flag
+from kvraft.config.reader import declared, flag
+from kvraft.config.settings import ServerConfig
 
 _OWN = {
     *("node_id", "cluster_name", "cell", "initial_members", "join", "initial_auth_file"),
-    *("data_dir", "client_address", "peer_address", "ops_address", "local_socket", "notices"),
+    *("data_dir", "client_address", "peer_address", "ops_address", "local_socket"),
 }
-"""The fields that an invitation replaces, or that differ between nodes."""
+"""The keys that an invitation replaces, or that differ between nodes."""
 _DEFAULT_DEPENDS_ON = {
     "backup_archive_interval_ms": "backup_key_file",
     "flush_replay_ms": "flush_interval_ms",
@@ -19,11 +18,7 @@ _DEFAULT_DEPENDS_ON = {
 
 def join_flags(config: ServerConfig) -> list[str]:
     """Returns a flag of `kvraft serve` for each shared setting that does not have its default."""
-    defaults = {
-        each.name: each.default if each.default_factory is MISSING else each.default_factory()
-        for each in fields(config)
-        if each.name not in _OWN
-    }
+    defaults = {key: each.default for key, each in declared(ServerConfig).items() if key not in _OWN}
     changed = {key for key, default in defaults.items() if getattr(config, key) != default}
     changed |= {key for key, other in _DEFAULT_DEPENDS_ON.items() if other in changed}
     return [_as_flag(key, getattr(config, key)) for key in defaults if key in changed]

@@ -21,7 +21,7 @@ from kvraft import compiled
 from kvraft.api.addresses import AddressError, MemberAddresses
 from kvraft.api.authorization import AUTH_DISABLED_WARNING
 from kvraft.api.reasons import Reason
-from kvraft.config.settings import RELOADABLE, ServerConfig, reloaded
+from kvraft.config.settings import RELOADABLE, ServerConfig
 from kvraft.config.values import ConfigError
 from kvraft.machine.errors import UnknownCommandError
 from kvraft.node.cells import leading as cell_tasks
@@ -398,7 +398,8 @@ class _Server:
         """Reloads the settings that may change at run time. On an error or any other change, applies nothing
         and returns the reason."""
         try:
-            changed = reloaded(self._config, within_limits(load()))
+            changed = within_limits(load())
+            self._config.check_reload(changed, RELOADABLE)
         except ConfigError as error:
             logger.error("configuration not reloaded", error=str(error))
             return str(error)

@@ -8,10 +8,7 @@ from __future__ import annotations
 import enum
 import json
 import re
-import tempfile
-from collections.abc import Iterator
-from contextlib import suppress
-from dataclasses import fields
+from collections.abc import Iterator, Sequence
 from pathlib import Path
 from typing import Any
 
@@ -21,14 +18,15 @@ import kvctl
 import kvraft
 from kvctl.exit_codes import ExitCode
 from kvctl.root import kvctl as kvctl_command
-from kvraft.api import removed
 from kvraft.api.reasons import Reason
 from kvraft.commands.main import main as kvraft_command
-from kvraft.config.settings import environment_variable
-from kvraft.config.values import KEYS
+from kvraft.config.flags import SettingOption
+from kvraft.config.reader import LOG_FORMAT, LOG_LEVEL, declared, environment_variable
+from kvraft.config.settings import ServerConfig
 from kvraft.gateway import chat_module, tickets
 from kvraft.gateway.metrics import METRICS as GATEWAY_METRICS
 from kvraft.gateway.routes import routes
+from kvraft.gateway.settings import GatewaySettings
 from kvraft.process import exit_codes
 from kvraft.proxy.policy import Policy
 from kvraft.server.ops.metrics import METRICS as NODE_METRICS
@@ -46,7 +44,6 @@ def facts() -> set[str]:
         *_command("kvraft", kvraft_command),
         *_command("kvctl", kvctl_command),
         *_settings(),
-        *_gateway_settings(),
         *_chart(),
         *_errors(),
         *_http(),
@@ -88,7 +85,7 @@ def _command(path: str, command: click.Command) -> Iterator[str]:
             yield f"variable {parameter.envvar}"
         for name in names:
             yield f"command {path} {name}{value}"
-            yield from (f"command {path} {name}={each}" for each in getattr(parameter.type, "choices", ()))
+            yield from (f"command {path} {name}={each}" for each in _choices(parameter))
             if parameter.multiple or parameter.nargs == -1:
                 yield f"command {path} {name} REPEATED"
     if isinstance(command, click.Group):
@@ -97,26 +94,20 @@ def _command(path: str, command: click.Command) -> Iterator[str]:
             yield from _command(f"{path} {name}", command.get_command(context, name))
 
 
+def _choices(parameter: click.Parameter) -> Sequence[str]:
+    if isinstance(parameter, SettingOption) and (kind := parameter.setting.kind) in (LOG_LEVEL, LOG_FORMAT):
+        return [kind.parse(each) for each in re.split(", | or ", kind.allowed)]
+    return getattr(parameter.type, "choices", ())
+
+
 def _settings() -> Iterator[str]:
-    for key in (*KEYS, *removed.NODE, removed.DEFAULTS):
-        yield f"config {key}"
-        yield f"variable {environment_variable(key)}"
-    yield from (f"policy {each.name}" for each in fields(Policy))
-
-
-def _gateway_settings() -> Iterator[str]:
-    """The keys that `kvraft gateway --config` accepts, and those that may be lists."""
-    context = click.Context(kvraft_command.get_command(click.Context(kvraft_command), "gateway"))
-    (config,) = (each for each in context.command.params if "--config" in each.opts)
-    flags = [flag for each in context.command.params for flag in each.opts]
-    with tempfile.TemporaryDirectory() as directory:
-        file = Path(directory) / "gateway.toml"
-        for key in (flag.removeprefix("--").replace("-", "_") for flag in flags):
-            for value, suffix in (('"1"', ""), ('["1"]', " LIST")):
-                file.write_text(f"{key} = {value}")
-                with suppress(click.BadParameter):
-                    config.callback(context, config, file)
-                    yield f"gateway-config {key}{suffix}"
+    for name, cls in {"config": ServerConfig, "gateway-config": GatewaySettings}.items():
+        for key in (*declared(cls), *cls.REMOVED):
+            yield f"{name} {key}"
+            yield f"variable {environment_variable(key)}"
+    lists = (key for key, each in declared(GatewaySettings).items() if list in each.kind.toml_types)
+    yield from (f"gateway-config {key} LIST" for key in lists)
+    yield from (f"policy {key}" for key in declared(Policy))
 
 
 def _chart() -> Iterator[str]:

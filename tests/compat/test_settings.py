@@ -11,11 +11,11 @@ import pytest
 from click.testing import CliRunner
 
 from kvraft.commands.main import main
-from kvraft.config.settings import environment_variable
-from kvraft.push import config as push_config
+from kvraft.config.reader import environment_variable
 from kvraft.tls.private_keys import new_key, pem_of
 from tests.compat import surface
 from tests.compat.breaks import is_listed
+from tests.support.settings import push_config
 
 NODE = ("--node-id=1", "--cluster-name=test", "--initial-member=1=127.0.0.1:7001,127.0.0.1:7002")
 PROVIDER = '[providers.webpush]\nkey_file = "vapid.pem"\nsubject = "mailto:ops@example.org"\n'
@@ -105,7 +105,9 @@ def test_a_gateway_accepts_the_recommended_settings(source: str, tmp_path: Path)
 
 def test_a_push_worker_accepts_the_recommended_settings(tmp_path: Path) -> None:
     (tmp_path / "vapid.pem").write_bytes(pem_of(new_key()))
-    assert push_config.read(write_toml(tmp_path / "push.toml", recommended("push"), PROVIDER)).providers
+    assert push_config(
+        write_toml(tmp_path / "push.toml", recommended("push"), PROVIDER), KVRAFT_ENDPOINTS="a:1"
+    ).providers
 
 
 def as_flags(values: dict[str, object]) -> list[str]:

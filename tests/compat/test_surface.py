@@ -40,22 +40,27 @@ def test_a_removed_flag_and_a_new_required_flag_are_detected(
     ]
 
 
+def _remove_key(monkeypatch: pytest.MonkeyPatch, key: str) -> None:
+    declared = surface.declared
+    monkeypatch.setattr(surface, "declared", lambda cls: {k: v for k, v in declared(cls).items() if k != key})
+
+
 def test_a_removed_config_key_is_detected(today: set[str], monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.delitem(surface.KEYS, "slow_call_ms")
+    _remove_key(monkeypatch, "slow_call_ms")
     assert _breaks(today) == ["removed: config slow_call_ms", "removed: variable KVRAFT_SLOW_CALL_MS"]
 
 
-def test_a_renamed_gateway_key_and_a_removed_init_flag_are_detected(
+def test_a_removed_gateway_key_and_a_removed_init_flag_are_detected(
     today: set[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     context = click.Context(surface.kvraft_command)
-    gateway, init = (surface.kvraft_command.get_command(context, name) for name in ("gateway", "init"))
-    (workers,) = (each for each in gateway.params if "--workers" in each.opts)
-    monkeypatch.setattr(workers, "opts", ["--processes", "--workers"])  # only the first name is a key
+    init = surface.kvraft_command.get_command(context, "init")
+    _remove_key(monkeypatch, "workers")
     monkeypatch.setattr(init, "params", [each for each in init.params if "--issuer" not in each.opts])
     assert _breaks(today) == [
         "removed: command kvraft init --issuer VALUE",
         "removed: gateway-config workers",
+        "removed: variable KVRAFT_WORKERS",
     ]
 
 

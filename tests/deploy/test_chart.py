@@ -16,9 +16,8 @@ import pytest
 import yaml
 
 from kvraft.api.invitation import Invitation
-from kvraft.config.settings import ServerConfig, environment_variable, load_config
-from kvraft.config.values import KEYS
-from kvraft.push import config as push_config
+from kvraft.config.reader import environment_variable
+from kvraft.config.settings import KEYS, ServerConfig, load_config
 from kvraft.push import keys
 from kvraft.restore.commands import restore
 from tests.deploy.rendering import (
@@ -31,6 +30,7 @@ from tests.deploy.rendering import (
     rendered_with,
     template,
 )
+from tests.support.settings import push_config
 
 HERE = Path(__file__).parent
 VALUES = sorted(HERE.glob("*.values.yaml"))
@@ -307,7 +307,7 @@ def test_a_push_worker_finds_its_files_and_reaches_the_nodes(tmp_path: Path) -> 
     mounts["config"].mkdir(parents=True)
     (mounts["config"] / "push.toml").write_text(found["ConfigMap/chat-push"]["data"]["push.toml"])
     keys.create_p256(mounts["config"] / "vapid.pem")
-    config = push_config.read(tmp_path / container["args"][1].removeprefix("--config=/"))
+    config = push_config(tmp_path / container["args"][1].removeprefix("--config=/"))
     assert config.providers["web"].allowed_hosts == ("push.example.org",)
     assert not config.badge_excludes_muted
     assert container["env"] == [{"name": "HTTPS_PROXY", "value": "http://proxy.test"}]

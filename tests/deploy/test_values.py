@@ -20,7 +20,7 @@ from click.testing import CliRunner
 from kvctl.commands.issuer import set_ as issuer_set
 from kvraft.api.invitation import Invitation
 from kvraft.commands.main import main
-from kvraft.config.values import KEYS
+from kvraft.config.settings import KEYS
 from tests.deploy.containers import Container, Release
 from tests.deploy.rendering import CHART, OPEN, Objects, manual_values, rendered, validated
 from tests.docs.blocks import PAGES, blocks_of

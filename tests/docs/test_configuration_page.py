@@ -6,9 +6,9 @@ import pytest
 from click.testing import CliRunner
 
 from kvraft.commands.main import main
-from kvraft.config.flags import TOPICS
-from kvraft.config.settings import flag
-from kvraft.config.values import KEYS
+from kvraft.config.flags import SettingOption
+from kvraft.config.reader import flag
+from kvraft.config.settings import KEYS, TOPICS
 from tools.codegen import configuration_page
 
 
@@ -16,15 +16,20 @@ def test_configuration_page_is_current() -> None:
     assert configuration_page.PATH.read_text() == configuration_page.page(), "run `make docs`"
 
 
-def test_every_setting_belongs_to_one_topic() -> None:
-    assert sorted(key for keys in TOPICS.values() for key in keys) == sorted(KEYS)
+def test_every_setting_has_a_description() -> None:
+    for name in ("serve", "gateway", "etcd", "console", "push"):
+        assert all(each.description for each in main.commands[name].params if isinstance(each, SettingOption))
 
 
 def test_serve_help_lists_each_flag_under_its_topic() -> None:
     text = CliRunner().invoke(main, ["serve", "--help"]).output
-    for topic, keys in TOPICS.items():
+    listed = []
+    for first, topic in TOPICS.items():
         lines = text.split(f"\n{topic}:\n")[1].split("\n\n")[0].splitlines()
-        assert [line.split()[0] for line in lines if line.startswith("  --")] == list(map(flag, keys))
+        flags = [line.split()[0] for line in lines if line.startswith("  --")]
+        assert flags[0] == flag(first)
+        listed += flags
+    assert listed == list(map(flag, KEYS))
 
 
 @pytest.mark.parametrize("group", [[], ["certs"], ["config"]])

@@ -11,11 +11,11 @@ from pathlib import Path
 import pytest
 
 from kvraft.client import ContactUpdate
-from kvraft.push import config
 from tests.cluster.support.cells import Cells
 from tests.cluster.support.harness import eventually
 from tests.docs.messenger import SERVER, Device, WebApp, expect
 from tests.docs.web_push import SHOWN, PushService
+from tests.support.settings import push_config
 from tests.unit.push.mocks import Mocks
 
 MARKUP = "<img src=x onerror=alert(1)> Grüße"
@@ -58,7 +58,7 @@ def run(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, messages: int) -> None:
         file.write_text(
             f'{file.read_text()}allowed_hosts = ["{mocks.webpush.url.removeprefix("https://")}"]\n'
         )
-        assert list(config.read(file).providers) == ["webpush"]
+        assert list(push_config(file).providers) == ["webpush"]
         site.url = f"http://localhost:{site.page_port}/"
         site.start_gateway(0, f"--allow-origin={site.url[:-1]}")
         flags = [

@@ -14,8 +14,8 @@ from click.testing import CliRunner, Result
 
 from kvraft.api.invitation import Invitation
 from kvraft.commands.main import main
-from kvraft.config.settings import flag
-from kvraft.config.values import KEYS
+from kvraft.config.reader import flag
+from kvraft.config.settings import KEYS
 from kvraft.local.ports import free_ports
 from kvraft.process import exit_codes
 from kvraft.raft.configuration import Configuration
@@ -55,9 +55,9 @@ def test_the_example_of_the_help_is_right(tmp_path: Path) -> None:
     ("words", "env", "problem"),
     [
         ([], {}, "kvraft: node_id is not set"),
-        (["--node-id", "x"], {}, "kvraft: --node-id is 'x'"),
-        ([], {"KVRAFT_NODE_ID": "x"}, "kvraft: environment variable KVRAFT_NODE_ID is 'x'"),
-        (["--initial-member", "1", "--initial-member", "2"], {}, "kvraft: --initial-member is '1 2'"),
+        (["--node-id", "x"], {}, "kvraft: --node-id must be"),
+        ([], {"KVRAFT_NODE_ID": "x"}, "kvraft: environment variable KVRAFT_NODE_ID must be"),
+        (["--initial-member", "1", "--initial-member", "2"], {}, "kvraft: --initial-member must be"),
         (["--config", "/no/such/file"], {}, "kvraft: /no/such/file: cannot be read"),
         ([], {"KVRAFT_CONFIG": "/no/such/file"}, "kvraft: /no/such/file: cannot be read"),
         (["--no-such-flag"], {}, "Usage:"),

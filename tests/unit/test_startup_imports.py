@@ -37,8 +37,8 @@ NOT_IN_A_GATEWAY = ("lmdb", "kvraft.machine.machine", "kvraft.peers", "kvraft.rp
 @pytest.mark.parametrize(
     ("entries", "unwanted", "budget"),
     [
-        (["kvraft.server.main"], NOT_IN_A_NODE, 724),
-        (["kvraft.gateway.app", "kvraft.proxy.web_server"], NOT_IN_A_GATEWAY, 243),
+        (["kvraft.server.main"], NOT_IN_A_NODE, 727),
+        (["kvraft.gateway.app", "kvraft.proxy.web_server"], NOT_IN_A_GATEWAY, 245),
     ],
     ids=["node", "gateway"],
 )

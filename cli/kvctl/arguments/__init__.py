@@ -3,7 +3,7 @@
 parameters     parameter types
 options        single options, and the arguments that name a device
 encoding       bytes as text
-units          times, durations and sizes
+units          times
 command_lines  commands for kvctl to run
 consistency    the options of reads
 grants         RBAC grants

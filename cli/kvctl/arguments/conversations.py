@@ -9,7 +9,8 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from kvctl.arguments.units import duration_text, time_text
+from kvctl.arguments.units import time_text
+from kvraft.api.units import duration_text
 
 if TYPE_CHECKING:
     from kvraft.client import ConversationSettings

@@ -7,7 +7,7 @@ from collections.abc import Callable
 import click
 
 from kvctl.arguments.options import wait_option
-from kvctl.arguments.parameters import Seconds
+from kvraft.config.values import seconds
 
 _Function = Callable[..., None]
 
@@ -27,10 +27,9 @@ def lease_options(
     duration = click.option(
         "--duration",
         "lease_s",
-        type=Seconds(at_least=1, at_most=lease_s_max),
+        type=seconds(at_least=1, at_most=lease_s_max),
         default=30.0,
-        metavar="SECONDS",
-        help=f"Seconds until unacknowledged {items} return to the feed (default: 30).",
+        help=f"Time until unacknowledged {items} return to the feed (default: 30).",
     )
-    wait = wait_option(help=f"Seconds to wait for an {item} if none is available (default: 0).")
+    wait = wait_option(help=f"Time to wait for an {item} if none is available (default: 0).")
     return lambda command: count(duration(wait(command)))

@@ -4,23 +4,19 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-import click
-
-from kvctl.arguments.parameters import ParamType
+from kvraft.config.values import ExplainedError, Kind
 
 if TYPE_CHECKING:
     from kvraft.client import Grant
 
 
-class GrantType(ParamType["Grant"]):
-    """One grant."""
+def _read_grant(text: str) -> Grant:
+    from kvraft.client import Grant
 
-    name = "grant"
+    try:
+        return Grant.parse(text)
+    except ValueError as error:
+        raise ExplainedError(str(error)) from None
 
-    def convert(self, value: str, param: click.Parameter | None, ctx: click.Context | None) -> Grant:
-        from kvraft.client import Grant
 
-        try:
-            return Grant.parse(value)
-        except ValueError as error:
-            self.fail(str(error), param, ctx)
+GRANT = Kind("a grant", "GRANT", _read_grant)

@@ -5,15 +5,14 @@ from functools import partial
 
 import click
 
-from kvctl.arguments.parameters import HELD_TTL, POSITIVE, Seconds
+from kvctl.arguments.parameters import HELD_TTL, POSITIVE
+from kvraft.config.values import seconds
 
 actor_option = partial(click.option, "--as", "actor_id", default="", metavar="ACTOR")
 bad_lines_option = partial(
     click.option, "--bad-lines", type=click.Choice(["stop", "skip"]), default="stop", show_default=True
 )
-held_ttl_option = partial(
-    click.option, "--ttl", "ttl_s", type=HELD_TTL, default=10.0, show_default=True, metavar="SECONDS"
-)
+held_ttl_option = partial(click.option, "--ttl", "ttl_s", type=HELD_TTL, default=10.0, show_default=True)
 ignore_field_option = click.option(
     "--ignore-field",
     "ignored_fields",
@@ -23,7 +22,7 @@ ignore_field_option = click.option(
 )
 lease_id_option = partial(click.option, "--lease", "lease_id", type=POSITIVE, metavar="ID")
 through_option = partial(click.option, "--through", "through_revision", type=POSITIVE, metavar="REVISION")
-wait_option = partial(click.option, "--wait", "wait_s", type=Seconds(), default=0.0, metavar="SECONDS")
+wait_option = partial(click.option, "--wait", "wait_s", type=seconds(), default=0.0)
 
 
 def device_arguments(command: Callable[..., None]) -> Callable[..., None]:

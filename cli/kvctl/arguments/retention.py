@@ -9,8 +9,8 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from kvctl.arguments.parameters import Seconds
 from kvraft.api import limits
+from kvraft.config.values import seconds
 
 if TYPE_CHECKING:
     from kvraft.client import Retention
@@ -43,8 +43,7 @@ def retention_options(command: Callable[..., None]) -> Callable[..., None]:
     @click.option(
         "--history-max-age",
         "max_age_s",
-        type=Seconds(at_most=limits.HISTORY_AGE_MS_MAX // 1000),
-        metavar="SECONDS",
+        type=seconds(at_most=limits.HISTORY_AGE_MS_MAX // 1000),
         help="Delete history that is older than this (0: unset).",
     )
     @click.option(

@@ -43,9 +43,7 @@ def load_options(command: CommandT) -> CommandT:
             metavar="N",
             help="Total number of requests; an alternative to --seconds.",
         ),
-        click.option(
-            "--seconds", type=TTL, metavar="S", help="Duration of the run in seconds.  [default: 5]"
-        ),
+        click.option("--seconds", type=TTL, help="Duration of the run.  [default: 5]"),
     ]
     for option in reversed(options):
         command = option(command)

@@ -5,12 +5,13 @@ from __future__ import annotations
 import ipaddress
 import re
 from collections.abc import Sequence
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
 import click
 
-from kvctl.arguments.parameters import POSITIVE, ParamType
+from kvctl.arguments.parameters import POSITIVE
 from kvctl.failure import refuse
+from kvraft.config.values import Kind
 
 if TYPE_CHECKING:
     from kvraft.client import Member
@@ -18,22 +19,18 @@ if TYPE_CHECKING:
 _NAME = re.compile(r"[\w\[:][\w.:\[\]%-]*")
 
 
-class _MemberName(ParamType[int | str]):
-    """Converts to an ID, or else leaves the text for `find_member`."""
-
-    name = "member"
-
-    def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> int | str:
-        try:
-            int(value)
-        except ValueError:
-            if not _NAME.fullmatch(value):
-                self.fail(f"{value!r} is not an ID, a host or HOST:PORT", param, ctx)
-            return str(value)
-        return POSITIVE.convert(value, param, ctx)
+def _read_member(text: str) -> int | str:
+    """Returns an ID, or else the text for `find_member`."""
+    try:
+        number = int(text)
+    except ValueError:
+        if not _NAME.fullmatch(text):
+            raise
+        return text
+    return POSITIVE.convert(number, None, None)
 
 
-MEMBER = _MemberName()
+MEMBER = Kind("an ID, a host or HOST:PORT", "MEMBER", _read_member)
 
 
 def find_member(members: Sequence[Member], name: str) -> int:

@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING
 
 import click
 
-from kvctl.arguments.grants import GrantType
+from kvctl.arguments.grants import GRANT
 from kvctl.cluster.connection import connect
 from kvctl.groups import CommandGroup
 from kvctl.printing.output import show
@@ -47,7 +47,7 @@ def whoami(settings: Settings) -> None:
 
 
 @auth.command("can-i", cls=Command)
-@click.argument("grant", type=GrantType())
+@click.argument("grant", type=GRANT)
 @pass_settings
 def can_i(settings: Settings, *, grant: Grant) -> None:
     """Check whether you have a permission.

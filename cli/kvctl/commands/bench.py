@@ -22,6 +22,7 @@ from kvctl.groups import CommandGroup
 from kvctl.process.signals import run as run_async
 from kvctl.settings import Command, Settings, pass_settings
 from kvraft.api.limits import KEY_BYTES_MAX, VALUE_BYTES_MAX
+from kvraft.config.values import size
 
 if TYPE_CHECKING:
     from kvraft.client import Client, Event
@@ -63,19 +64,17 @@ def _options(command: CommandT) -> CommandT:
         load_options,
         click.option(
             "--key-size",
-            type=click.IntRange(1, KEY_BYTES_MAX),
+            type=size(1, KEY_BYTES_MAX),
             default=32,
             show_default=True,
-            metavar="BYTES",
-            help="Key size in bytes, including the prefix.",
+            help="Key size, including the prefix.",
         ),
         click.option(
             "--value-size",
-            type=click.IntRange(STAMP_BYTES, VALUE_BYTES_MAX),
+            type=size(STAMP_BYTES, VALUE_BYTES_MAX),
             default=256,
             show_default=True,
-            metavar="BYTES",
-            help="Size of each random value in bytes.",
+            help="Size of each random value.",
         ),
         click.option(
             "--prefix",

@@ -13,6 +13,7 @@ from kvctl.cluster.connection import connect_async
 from kvctl.process.signals import run as run_async
 from kvctl.settings import Command, Settings, pass_settings
 from kvraft.api.limits import PAYLOAD_BYTES_MAX
+from kvraft.config.values import size
 
 if TYPE_CHECKING:
     from kvraft.client import Client
@@ -26,11 +27,10 @@ DEVICE = "bench"
 @click.option(
     "--size",
     "size_bytes",
-    type=click.IntRange(1, PAYLOAD_BYTES_MAX),
+    type=size(1, PAYLOAD_BYTES_MAX),
     default=256,
     show_default=True,
-    metavar="BYTES",
-    help="Message payload size in bytes.",
+    help="Message payload size.",
 )
 @pass_settings
 def msg(

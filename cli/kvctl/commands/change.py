@@ -8,8 +8,7 @@ import click
 
 from kvctl.arguments.encoding import to_cell
 from kvctl.arguments.feed_leases import lease_options
-from kvctl.arguments.parameters import POSITIVE, Seconds
-from kvctl.arguments.units import SIZE, Duration
+from kvctl.arguments.parameters import POSITIVE, SIZE
 from kvctl.cluster.connection import connect
 from kvctl.groups import CommandGroup
 from kvctl.printing import messages
@@ -17,6 +16,7 @@ from kvctl.printing.output import Columns, show, show_each, warn
 from kvctl.settings import Command, Settings, pass_settings
 from kvraft.api.limits import CHANGE_AGE_MS_MAX, CHANGE_EVENTS_MAX, CHANGE_LEASE_S_MAX
 from kvraft.api.shards import SHARDS
+from kvraft.config.values import seconds
 
 if TYPE_CHECKING:
     from kvraft.client import ChangeBatch, ChangeEvent, SubscriptionStatus
@@ -62,8 +62,7 @@ def change() -> None:
 @click.option(
     "--max-age",
     "max_age_s",
-    type=Duration(at_most=CHANGE_AGE_MS_MAX // 1000),
-    metavar="DURATION",
+    type=seconds(1, CHANGE_AGE_MS_MAX // 1000),
     help="Age at which unacknowledged events are dropped (default: 7d).",
 )
 @click.option(
@@ -180,8 +179,7 @@ def _describe(event: ChangeEvent, *, hexadecimal: bool) -> str:
 @click.option(
     "--retry-after",
     "retry_delay_s",
-    type=Seconds(at_most=CHANGE_LEASE_S_MAX),
-    metavar="SECONDS",
+    type=seconds(at_most=CHANGE_LEASE_S_MAX),
     help="Return the batch to the feed after this delay, instead of removing it.",
 )
 @pass_settings

@@ -17,7 +17,7 @@ from kvctl.settings import Command, Settings, pass_settings
 @click.command(cls=Command)
 @click.argument("name")
 @click.argument("value", type=BYTES, required=False)
-@held_ttl_option(help="Lease TTL in seconds: how long leadership persists if kvctl crashes.")
+@held_ttl_option(help="Lease TTL: how long leadership persists if kvctl crashes.")
 @click.option("--listen", is_flag=True, help="Print the current leader and each change, without campaigning.")
 @pass_settings
 def elect(settings: Settings, *, name: str, value: str | None, ttl_s: float, listen: bool) -> None:

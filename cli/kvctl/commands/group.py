@@ -9,14 +9,14 @@ import click
 from kvctl.arguments.consistency import consistency_option
 from kvctl.arguments.encoding import to_cell
 from kvctl.arguments.options import actor_option
-from kvctl.arguments.parameters import BYTES
+from kvctl.arguments.parameters import BYTES, LIFETIME
 from kvctl.arguments.retention import RetentionChange, describe, retention_options
-from kvctl.arguments.units import LIFETIME, duration_text
 from kvctl.cluster.connection import connect
 from kvctl.groups import CommandGroup
 from kvctl.input_output import typed_value
 from kvctl.printing.output import Columns, Table, show, show_each
 from kvctl.settings import Command, Settings, pass_settings
+from kvraft.api.units import duration_text
 
 if TYPE_CHECKING:
     from kvraft.client import Consistency, GroupMember, UserGroup
@@ -45,7 +45,6 @@ _DISAPPEAR = click.option(
     "--disappear-after",
     "lifetime_s",
     type=LIFETIME,
-    metavar="DURATION",
     help="Delete new messages everywhere after this time, such as 12h or 7d, or 'off' (new groups: off).",
 )
 _ACTOR = actor_option(

@@ -40,7 +40,7 @@ def lease() -> None:
 
 
 @lease.command(cls=Command)
-@click.argument("ttl_s", metavar="SECONDS", type=TTL)
+@click.argument("ttl_s", metavar="TTL", type=TTL)
 @click.option(
     "--id",
     "lease_id",
@@ -50,7 +50,7 @@ def lease() -> None:
 )
 @pass_settings
 def grant(settings: Settings, *, ttl_s: float, lease_id: int | None) -> None:
-    """Grant a lease with a TTL in seconds, and print its ID.
+    """Grant a lease with a TTL, such as 30 or 5m, and print its ID.
 
     \b
     id=$(kvctl lease grant 30)

@@ -49,7 +49,7 @@ class _NameAndCommand(Command):
 
 
 @click.command(cls=_NameAndCommand)
-@held_ttl_option(help="Lease TTL in seconds: how long the lock stays held if kvctl crashes.")
+@held_ttl_option(help="Lease TTL: how long the lock stays held if kvctl crashes.")
 @wait_option(
     default=None,
     help="Exit with code 11 if the lock is still busy after this many seconds, or at most 2 s later with "

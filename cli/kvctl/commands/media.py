@@ -11,7 +11,7 @@ import click
 
 from kvctl.arguments.consistency import consistency_option
 from kvctl.arguments.encoding import to_cell
-from kvctl.arguments.parameters import POSITIVE, REVISION, Seconds
+from kvctl.arguments.parameters import SIZE, UINT64_MAX
 from kvctl.cluster.connection import checked, connect
 from kvctl.groups import CommandGroup
 from kvctl.input_output import INPUT, OUTPUT
@@ -19,6 +19,7 @@ from kvctl.printing.output import Columns, show, show_each
 from kvctl.printing.progress import transfer_bar
 from kvctl.process.files import STDIN, STDOUT, name_of
 from kvctl.settings import Command, Settings, pass_settings
+from kvraft.config.values import seconds, size
 
 if TYPE_CHECKING:
     from kvraft.client import Consistency, Media, MediaFile, SyncClient
@@ -76,9 +77,8 @@ def media() -> None:
 @click.option(
     "--ttl",
     "ttl_s",
-    type=Seconds(at_least=1),
-    metavar="SECONDS",
-    help="Delete the file after this many seconds (default: the node's media lifetime).",
+    type=seconds(at_least=1),
+    help="Delete the file after this time (default: the node's media lifetime).",
 )
 @pass_settings
 def upload(settings: Settings, /, *, user_id: str, file: Path, **options: Any) -> None:
@@ -115,11 +115,9 @@ def upload_file(client: SyncClient, user_id: str, file: Path, **options: Any) ->
 @click.argument("uri")
 @click.option("-f", "--file", type=OUTPUT, metavar="FILE", help="Output file (default: stdout).")
 @_VIEWER
+@click.option("--offset", type=SIZE, default=0, help="Position of the first byte to read.")
 @click.option(
-    "--offset", type=REVISION, default=0, metavar="BYTES", help="Position of the first byte to read."
-)
-@click.option(
-    "--length", type=POSITIVE, metavar="BYTES", help="Maximum number of bytes to read (default: to the end)."
+    "--length", type=size(1, UINT64_MAX), help="Maximum number of bytes to read (default: to the end)."
 )
 @consistency_option
 @pass_settings

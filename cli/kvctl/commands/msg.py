@@ -97,7 +97,7 @@ msg.add_command(receive)
     show_default=True,
     help="Maximum number of messages to print.",
 )
-@wait_option(help="Seconds to wait for a message if none is available (default: 0).")
+@wait_option(help="Time to wait for a message if none is available (default: 0).")
 @click.option(
     "--after",
     "after_seq",

@@ -13,7 +13,6 @@ from zoneinfo import ZoneInfo
 import click
 
 from kvctl.arguments.options import bad_lines_option, ignore_field_option
-from kvctl.arguments.parameters import Seconds
 from kvctl.cluster.connection import connect_async
 from kvctl.exit_codes import ExitCode
 from kvctl.failure import Failure
@@ -23,6 +22,7 @@ from kvctl.printing.output import print_note, show, warn
 from kvctl.printing.progress import polled_bar, position_in, size_of
 from kvctl.process.signals import run as run_async
 from kvctl.settings import Command, Settings, pass_settings
+from kvraft.config.values import seconds
 
 _ONLY_SENDS = ("name", "from_start", "device", "register", "full_queues")
 _ONLY_HISTORY = ("dry_run", "update", "prune", "no_evict", "time_zone")
@@ -95,11 +95,10 @@ def _zone(name: str) -> tzinfo:
 )
 @click.option(
     "--patience",
-    type=Seconds(),
+    type=seconds(),
     default=60.0,
     show_default=True,
-    metavar="SECONDS",
-    help="Seconds to wait for an unavailable cluster before exiting with code 3.",
+    help="Time to wait for an unavailable cluster before exiting with code 3.",
 )
 @pass_settings
 def import_(

@@ -9,12 +9,12 @@ import click
 
 from kvctl.arguments.command_lines import needs_shell, split_exec
 from kvctl.arguments.options import device_arguments
-from kvctl.arguments.parameters import Seconds
 from kvctl.cluster.connection import connect
 from kvctl.printing.messages import show_delivery
 from kvctl.process import signals, streams
 from kvctl.settings import Command, Settings, pass_settings
 from kvraft.api.limits import NACK_DELAY_S_MAX
+from kvraft.config.values import seconds
 
 
 @click.command(cls=Command)
@@ -35,8 +35,7 @@ from kvraft.api.limits import NACK_DELAY_S_MAX
 @click.option(
     "--retry-delay",
     "retry_delay_s",
-    type=Seconds(at_most=NACK_DELAY_S_MAX),
-    metavar="SECONDS",
+    type=seconds(at_most=NACK_DELAY_S_MAX),
     help="If COMMAND fails, continue with other messages, and retry this one after the delay. Each message "
     "becomes a dead letter on its 20th failure.",
 )

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from kvctl.arguments.options import actor_option
-from kvctl.arguments.parameters import BYTES, REVISION, TEXT, TTL, Seconds
+from kvctl.arguments.parameters import BYTES, REVISION, TEXT, TTL
 from kvctl.cluster.connection import connect
 from kvctl.commands.media import upload_file
 from kvctl.input_output import INPUT, typed_value
@@ -19,6 +19,7 @@ from kvctl.printing.output import show
 from kvctl.process.files import STDIN, read_input
 from kvctl.settings import Command, Settings, pass_settings
 from kvraft.api.limits import PAYLOAD_BYTES_MAX
+from kvraft.config.values import seconds
 
 if TYPE_CHECKING:
     from kvraft.client import SendResult
@@ -87,12 +88,9 @@ _REVISION = click.option(
     "--ttl",
     "ttl_s",
     type=TTL,
-    metavar="SECONDS",
-    help="Expire the message this many seconds after it is queued (default: 30 days).",
+    help="Expire the message this long after it is queued (default: 30 days).",
 )
-@click.option(
-    "--delay", "delay_s", type=Seconds(), metavar="SECONDS", help="Delay delivery by this many seconds."
-)
+@click.option("--delay", "delay_s", type=seconds(), help="Delay delivery by this time.")
 @click.option(
     "--collapse-key",
     default="",

@@ -10,13 +10,14 @@ from kvctl.arguments.consistency import consistency_option
 from kvctl.arguments.encoding import to_cell
 from kvctl.arguments.feed_leases import lease_options
 from kvctl.arguments.options import device_arguments
-from kvctl.arguments.parameters import POSITIVE, Seconds
+from kvctl.arguments.parameters import POSITIVE
 from kvctl.arguments.units import time_text
 from kvctl.cluster.connection import connect
 from kvctl.groups import CommandGroup
 from kvctl.printing.output import Columns, print_note, show, show_each
 from kvctl.settings import Command, Settings, pass_settings
 from kvraft.api.limits import PUSH_ENTRIES_MAX, PUSH_LEASE_S_MAX
+from kvraft.config.values import seconds
 
 if TYPE_CHECKING:
     from kvraft.client import Consistency, PushEntry, PushToken
@@ -159,10 +160,9 @@ def lease(settings: Settings, *, max_entries: int, lease_s: float, wait_s: float
 @click.option(
     "--delay",
     "delay_s",
-    type=Seconds(at_most=PUSH_LEASE_S_MAX),
+    type=seconds(at_most=PUSH_LEASE_S_MAX),
     default=0.0,
-    metavar="SECONDS",
-    help="With --outcome retry: seconds until the entry returns (default: 0).",
+    help="With --outcome retry: time until the entry returns (default: 0).",
 )
 @click.option(
     "--kind", type=_KIND, help="With --outcome token-invalid: the token that was rejected (default: alert)."

@@ -9,8 +9,8 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
+from kvctl.arguments.parameters import SIZE
 from kvctl.arguments.retention import RetentionChange, describe, retention_options
-from kvctl.arguments.units import SIZE, Duration, duration_text
 from kvctl.cluster.connection import connect
 from kvctl.exit_codes import ExitCode
 from kvctl.failure import Failure, confirm
@@ -18,7 +18,8 @@ from kvctl.groups import CommandGroup
 from kvctl.printing.output import Columns, Table, show
 from kvctl.settings import Command, Settings, pass_settings
 from kvraft.api.limits import ABSENT_AFTER_MS_MAX, HISTORY_QUOTA_BYTES_MIN
-from kvraft.api.units import size_text
+from kvraft.api.units import duration_text, size_text
+from kvraft.config.values import seconds
 
 if TYPE_CHECKING:
     from kvraft.client import Quotas, QuotasResult, Retention, UpdateQuotasResult
@@ -110,7 +111,7 @@ def _size(_context: click.Context, _option: click.Parameter, size: int | None) -
 @click.option(
     "--absent-after",
     "absent_after_s",
-    type=Duration(at_most=ABSENT_AFTER_MS_MAX / 1_000, may_be_off=True),
+    type=seconds(1, ABSENT_AFTER_MS_MAX / 1_000).or_word("0", 0.0).or_word("off", 0.0),
     help="Inactivity after which the queue of a device that synchronizes omits what history can supply, such "
     "as 7d, or off.",
 )

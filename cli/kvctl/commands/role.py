@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING
 
 import click
 
-from kvctl.arguments.grants import GrantType
+from kvctl.arguments.grants import GRANT
 from kvctl.cluster.connection import connect
 from kvctl.groups import CommandGroup
 from kvctl.printing.output import Columns, show, show_each
@@ -51,7 +51,7 @@ def list_(settings: Settings) -> None:
 
 @role.command("set", cls=Command)
 @click.argument("name")
-@click.argument("grants", metavar="GRANT...", nargs=-1, required=True, type=GrantType())
+@click.argument("grants", metavar="GRANT...", nargs=-1, required=True, type=GRANT)
 @pass_settings
 def set_(settings: Settings, *, name: str, grants: tuple[Grant, ...]) -> None:
     """Create a role or replace all its grants.

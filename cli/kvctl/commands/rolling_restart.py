@@ -10,7 +10,6 @@ from typing import TYPE_CHECKING
 
 import click
 
-from kvctl.arguments.parameters import Seconds
 from kvctl.cluster.connection import connect_async
 from kvctl.cluster.endpoints import answering, authorized, of_member
 from kvctl.cluster.log_comparison import compare
@@ -21,6 +20,7 @@ from kvctl.process import children
 from kvctl.process.signals import run as run_async
 from kvctl.settings import Command, Settings, pass_settings
 from kvraft.api import upgrades
+from kvraft.config.values import seconds
 
 if TYPE_CHECKING:
     from kvraft.client import Client, KvraftError, Status
@@ -37,18 +37,18 @@ _BEHIND_MAX = 1_000
 @click.option(
     "--pause",
     "pause_s",
-    type=Seconds(),
+    type=seconds(),
     default=10.0,
     show_default=True,
-    help="Seconds for which the cluster must stay healthy between restarts.",
+    help="Time for which the cluster must stay healthy between restarts.",
 )
 @click.option(
     "--patience",
     "patience_s",
-    type=Seconds(above=0),
+    type=seconds(at_least=0.001),
     default=300.0,
     show_default=True,
-    help="Maximum seconds to wait for a node to restart and recover.",
+    help="Maximum time to wait for a node to restart and recover.",
 )
 @pass_settings
 def rolling_restart(

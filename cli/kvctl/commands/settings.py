@@ -10,8 +10,9 @@ import click
 from kvctl.arguments.consistency import consistency_option
 from kvctl.arguments.conversations import INDEFINITELY, conversation_arguments, device_option, settings_text
 from kvctl.arguments.encoding import to_cell
+from kvctl.arguments.parameters import LIFETIME
 from kvctl.arguments.retention import RetentionChange, describe, retention_options
-from kvctl.arguments.units import LIFETIME, end_options
+from kvctl.arguments.units import end_options
 from kvctl.cluster.connection import connect, connect_async
 from kvctl.groups import CommandGroup
 from kvctl.printing.output import Columns, show, show_each

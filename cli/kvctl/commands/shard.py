@@ -11,7 +11,6 @@ from typing import TYPE_CHECKING
 import click
 
 from kvctl.arguments.parameters import TEXT
-from kvctl.arguments.units import Duration
 from kvctl.cluster.connection import connect
 from kvctl.failure import refuse
 from kvctl.groups import CommandGroup
@@ -26,6 +25,7 @@ from kvctl.sharding.shard_plan import Plan, PlannedMove, shards_text
 from kvraft.api import text_files
 from kvraft.api.shard_ranges import span_text
 from kvraft.api.shards import SHARDS, shard_of
+from kvraft.config.values import seconds
 
 if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence
@@ -78,7 +78,7 @@ _file_option = click.option(
 @click.option(
     "--min-period",
     "period_s",
-    type=Duration(at_most=300),
+    type=seconds(1, 300),
     help=f"With --by load: refuse rates that cover less time than this (default: {PERIOD_S}s).",
 )
 @move_shards_option

@@ -21,6 +21,7 @@ from kvctl.printing.output import Columns, show, show_each
 from kvctl.process.files import open_output
 from kvctl.settings import Command, Settings, pass_settings
 from kvraft.api import text_files
+from kvraft.config.values import duration
 
 if TYPE_CHECKING:
     from kvraft.client import Token
@@ -33,10 +34,10 @@ _COLUMNS: Columns[Token] = {
 }
 _DAYS = click.option(
     "--days",
-    type=click.FloatRange(0, 366, min_open=True),
+    type=duration(1 / 86_400, 366, "d", float),
     default=90.0,
     show_default=True,
-    help="Lifetime of the token in days.",
+    help="Lifetime of the token.",
 )
 
 

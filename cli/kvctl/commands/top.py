@@ -11,13 +11,13 @@ from typing import TYPE_CHECKING
 
 import click
 
-from kvctl.arguments.parameters import Seconds
 from kvctl.cluster.connection import connect
 from kvctl.cluster.endpoints import answering
 from kvctl.printing.output import Columns, show_each
 from kvctl.settings import Command, Settings, pass_settings
 from kvctl.sharding.cells import cells_of, map_if_available
 from kvctl.sharding.unlisted import statuses_at, unlisted, warn_of_missing
+from kvraft.config.values import seconds
 
 if TYPE_CHECKING:
     from kvraft.client import ShardMap, Status, SyncClient
@@ -65,10 +65,10 @@ _SHARDED_COLUMNS: Columns[_Doing] = {"CELL": lambda each: each.cell_id, **_COLUM
 @click.option(
     "--interval",
     "interval_s",
-    type=Seconds(at_least=0.1),
+    type=seconds(at_least=0.1),
     default=1.0,
     show_default=True,
-    help="Refresh interval in seconds.",
+    help="Refresh interval.",
 )
 @click.option("--once", is_flag=True, help="Measure one interval, print it and exit.")
 @pass_settings

@@ -141,7 +141,7 @@ class Existing:
             files.write_gateway(self._authorities, gateway, settings, copies, hosts)
         return gateway
 
-    def add_push_worker(self, host: Address, token_days: int) -> PushWorker:
+    def add_push_worker(self, host: Address, token_days: float) -> PushWorker:
         """Writes a push worker, with a new token from the running cluster."""
         if host.port:
             raise ValueError("a push worker serves only metrics; set their port with --metrics-port")
@@ -159,7 +159,7 @@ class Existing:
             files.write_token(worker, asyncio.run(self._push_token(worker, token_days)))
         return worker
 
-    async def _push_token(self, worker: PushWorker, days: int) -> str:
+    async def _push_token(self, worker: PushWorker, days: float) -> str:
         """Keeps an existing role and principal, which an operator may have edited."""
         async with self._admin(self._of_cell(0)) as client:
             try:

@@ -26,8 +26,9 @@ from kvraft.commands.init.deployment import (
     Ports,
     is_one_machine,
 )
-from kvraft.config.settings import flag
-from kvraft.config.values import KEYS, read_directory
+from kvraft.config.reader import flag, parse_value
+from kvraft.config.settings import KEYS
+from kvraft.config.values import duration, read_directory
 from kvraft.process.usage import EXISTING_DIRECTORY, EXISTING_FILE, refuse
 from kvraft.restore.commands import parse_history_ids, parse_until, skip_later_option
 
@@ -171,10 +172,10 @@ _HIDDEN_BY_UNIT = re.compile(r"/(home|root|run/user|tmp|var/tmp)(/|$)")
 )
 @click.option(
     "--token-days",
-    type=click.IntRange(1, TOKEN_DAYS_MAX - 1),
+    type=duration(1, TOKEN_DAYS_MAX - 1, "d", float),
     default=90,
     show_default=True,
-    help="Lifetime of the admin, service and push workers' tokens in days.",
+    help="Lifetime of the admin, service and push workers' tokens.",
 )
 @click.option(
     "--systemd/--no-systemd",
@@ -383,10 +384,7 @@ def _hosts(texts: Sequence[str]) -> list[Address]:
 
 
 def _setting(key: str, text: str, source: str) -> str:
-    try:
-        return str(KEYS[key].from_text(text))
-    except ValueError:
-        raise ValueError(f"{source} is {text!r}; it must be {KEYS[key].allowed}") from None
+    return str(parse_value(KEYS[key], text, source))
 
 
 def _location(key: str, given: str, *, uses_systemd: bool) -> str:

@@ -30,7 +30,7 @@ from kvraft.commands.init.deployment import (
 )
 from kvraft.commands.init.secrets import Secrets
 from kvraft.commands.init.unit_storage import allow_storage, directories_in
-from kvraft.config.settings import environment_variable
+from kvraft.config.reader import environment_variable
 from kvraft.push.keys import create_p256
 from kvraft.tls.authority import NODE_FILES, Authorities
 

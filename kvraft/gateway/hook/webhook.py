@@ -74,9 +74,9 @@ class Webhook:
         from pyreqwest.client import ClientBuilder
         from pyreqwest.exceptions import PyreqwestError
 
-        if settings.hook_url is None or settings.hook_secret_file is None:
-            raise ValueError("the authorization hook needs both --hook-url and --hook-secret-file")
-        _check_url(settings.hook_url, insecure=settings.insecure)
+        assert settings.hook_url is not None
+        assert settings.hook_secret_file is not None
+        _check_url(settings.hook_url, settings)
         self._url, self._secret_file = settings.hook_url, settings.hook_secret_file
         self._settings = settings
         self._secrets, self._read_s = _read_secrets(self._secret_file), time.monotonic()
@@ -207,18 +207,19 @@ def _parse(body: bytes) -> Decision:
     raise NoDecision("the response is not a JSON object of up to 16 KiB with a boolean `allow`")
 
 
-def _check_url(url: str, *, insecure: bool) -> None:
+def _check_url(url: str, settings: GatewaySettings) -> None:
+    """Raises ConfigError unless the HTTP library can send to the URL, and without plaintext on a network."""
     from pyreqwest.http import Url
 
     try:
         parts = urlsplit(str(Url(url)))
-    except ValueError as error:
-        raise ValueError(f"--hook-url is not a URL: {error}") from None
+    except ValueError:
+        settings.refuse("hook_url", "is not a URL")
     if parts.scheme not in ("http", "https"):
-        raise ValueError("--hook-url must begin with https:// or http://")
+        settings.refuse("hook_url", "must begin with https:// or http://")
     address = parts.netloc.rpartition("@")[2] + ("" if parts.port else ":80")
-    if parts.scheme == "http" and not (insecure or is_loopback(address)):
-        raise ValueError("--hook-url needs https:// for another host; to allow plaintext, use --insecure")
+    if parts.scheme == "http" and not (settings.insecure or is_loopback(address)):
+        settings.refuse("hook_url", "needs https:// for another host; to allow plaintext, use --insecure")
 
 
 def _read_secrets(path: Path) -> list[bytes]:

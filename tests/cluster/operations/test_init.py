@@ -18,9 +18,9 @@ from kvraft.backup.parts import verify
 from kvraft.client import Grant, KvraftError, SyncClient
 from kvraft.commands.main import main
 from kvraft.local.ports import free_ports
-from kvraft.push import config
 from tests.cluster.security.test_initial_auth import Deployment
 from tests.cluster.support.harness import PATIENCE_S, run, until
+from tests.support.settings import push_config
 
 
 def init(cluster: Deployment, *words: str) -> str:
@@ -110,7 +110,7 @@ def add_push_workers(cluster: Deployment, admin: SyncClient) -> None:
     for name in ("push", "push2"):
         file = cluster.directory / name / "push.toml"
         assert init(cluster, "--add=push", "127.0.0.1").endswith(f"kvraft push --config {file} &\n")
-        own = config.read(file)
+        own = push_config(file)
         with SyncClient(
             own.endpoints.split(",")[0], tls=own.tls, token=own.token_file, timeout_s=PATIENCE_S
         ) as worker:

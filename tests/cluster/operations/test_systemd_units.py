@@ -99,9 +99,9 @@ def test_a_gateway_is_ready_without_a_cluster_and_reports_its_reloads(tmp_path: 
         assert (code, "policy.toml" in error) == (2, True)
         policy.write_text('methods = ["Put"]')
         assert service.run("ExecReload") == (0, "")
-        config.write_text(f'{config.read_text()}hook_url = "https://127.0.0.1:{node}"')
+        config.write_text(f"{config.read_text()}sse_online = true")
         code, error = service.run("ExecReload")
-        assert (code, "hook_url changed, which needs a restart" in error) == (2, True)
+        assert (code, "sse_online changed, which needs a restart" in error) == (2, True)
 
 
 @pytest.mark.parametrize(
@@ -109,9 +109,9 @@ def test_a_gateway_is_ready_without_a_cluster_and_reports_its_reloads(tmp_path: 
     [
         ({}, ["WATCHDOG_USEC=30000000", "READY=1"]),
         ({"WATCHDOG_USEC": "5000000"}, ["READY=1"]),
-        ({"KVRAFT_WATCHDOG_SEC": ""}, ["READY=1"]),
+        ({"KVRAFT_WATCHDOG_SEC": "0"}, ["READY=1"]),
     ],
-    ids=["unit", "WatchdogSec", "released unit"],
+    ids=["unit", "WatchdogSec", "disabled"],
 )
 @pytest.mark.sampled
 def test_a_push_worker_is_ready_without_a_cluster(

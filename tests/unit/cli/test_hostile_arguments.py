@@ -10,8 +10,7 @@ import click
 import pytest
 from click.testing import CliRunner, Result
 
-from kvctl.arguments.parameters import Seconds
-from kvctl.arguments.units import SIZE, TIME, Duration
+from kvctl.arguments.units import TIME
 from kvctl.exit_codes import ExitCode
 from kvctl.root import kvctl
 from kvctl.settings import global_options
@@ -34,12 +33,13 @@ HOSTILE_NUMBERS = [
 ]
 HOSTILE_SECONDS = [*HOSTILE_NUMBERS, "-inf", "1e308", "1e-320", "1e999"]
 HOSTILE_TIMES = ["", "\udcf6", "2030-01-31", "0001-01-01T00:00+14:00", "9999-12-31T23:59-14:00"]
+QUANTITIES = ("DURATION", "SIZE")
 ENDS = {"completion": "bash"}
 """What arguments of commands are, where a word would not do."""
 
 
 def hostile(parameter: click.Parameter) -> list[str]:
-    if isinstance(parameter.type, Seconds | Duration) or parameter.type is SIZE:
+    if parameter.type.name in QUANTITIES:
         return HOSTILE_SECONDS
     if parameter.type is TIME:
         return HOSTILE_TIMES
@@ -50,8 +50,8 @@ def hostile(parameter: click.Parameter) -> list[str]:
 
 def harmless(parameter: click.Parameter, path: Words) -> list[str]:
     """A value that may be given."""
-    if isinstance(parameter.type, click.types.IntRange | Seconds | Duration):
-        value = "5"
+    if isinstance(parameter.type, click.types.IntRange) or parameter.type.name in QUANTITIES:
+        value = "50" if parameter.type.name == "SIZE" else "5"
     elif isinstance(parameter.type, click.Choice):
         value = str(parameter.type.choices[0])
     else:
@@ -135,11 +135,11 @@ def test_no_global_option_crashes_on_a_malformed_value(option: str, value: str) 
 @pytest.mark.parametrize(
     ("arguments", "told"),
     [
-        (["lease", "grant", "inf"], "'inf' is not a number of seconds"),
-        (["lease", "grant", "1e300"], "not in range"),
-        (["msg", "send", "ann", "bob", "x", "--ttl", "nan"], "'nan' is not a number of seconds"),
-        (["msg", "send", "ann", "bob", "x", "--delay", "1e18"], "not in range"),
-        (["--timeout", "inf", "get", "k"], "'inf' is not a number of seconds"),
+        (["lease", "grant", "inf"], "'inf' is not a duration"),
+        (["lease", "grant", "1e300"], "is not a duration from"),
+        (["msg", "send", "ann", "bob", "x", "--ttl", "nan"], "'nan' is not a duration"),
+        (["msg", "send", "ann", "bob", "x", "--delay", "1e18"], "is not a duration from"),
+        (["--timeout", "inf", "get", "k"], "'inf' is not a duration"),
         (["device", "add", "bj\udcf6rn", "phone"], "is not UTF-8 text"),
         (["msg", "pull", "bob", "phone", "--after", "99999999999999999999"], "is not in the range"),
     ],

@@ -7,10 +7,12 @@ from datetime import UTC, datetime
 import click
 import pytest
 
-from kvctl.arguments.units import LIFETIME, SIZE, TIME, Duration, duration_text
-from kvraft.api.units import size_text
+from kvctl.arguments.parameters import LIFETIME, SIZE
+from kvctl.arguments.units import TIME
+from kvraft.api.units import duration_text, size_text
+from kvraft.config.values import seconds
 
-DURATION = Duration()
+DURATION = seconds(at_least=1)
 
 
 @pytest.mark.parametrize(
@@ -44,16 +46,16 @@ def test_values_with_units_are_parsed(kind: click.ParamType[object], text: str, 
     ("kind", "text", "problem"),
     [
         (DURATION, "off", "not a duration"),
-        (DURATION, "5ms", "not in range"),
+        (DURATION, "5ms", "not a duration from 1s"),
         (DURATION, "1h30", "not a duration"),
-        (DURATION, "1M", "not a duration"),
+        (DURATION, "1M", "could mean months"),
         (DURATION, "1M 2D", "could mean months"),
         (DURATION, "1 month", "not a duration"),
-        (DURATION, "0", "not in range"),
+        (DURATION, "0", "not a duration from 1s"),
         (LIFETIME, "367d", "1s to 366d"),
         (SIZE, "64 potatoes", "not a size"),
-        (SIZE, "0.5", "not in range"),
-        (SIZE, "99999999TiB", "not in range"),
+        (SIZE, "0.5", "not a size from 0 B"),
+        (SIZE, "99999999TiB", "not a size from 0 B"),
         (TIME, "2030-01-31", "write 2030-01-31T00:00:00Z"),
     ],
 )

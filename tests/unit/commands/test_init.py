@@ -24,12 +24,12 @@ from kvraft.config.settings import load_config
 from kvraft.local import issuer
 from kvraft.process import exit_codes
 from kvraft.proxy.policy import read_policy
-from kvraft.push import config as push_config
 from kvraft.push import keys
 from kvraft.server import initial_auth
 from kvraft.tls.authority import hosts_of
 from kvraft.tls.private_keys import new_key
 from tests.docs.systemd_hosts import Hosts
+from tests.support.settings import push_config
 
 LOCAL = ("localhost",) * 3
 
@@ -526,7 +526,7 @@ def test_added_push_worker_is_installed_with_the_same_provider_keys(tmp_path: Pa
     """tests/cluster/operations/test_init.py covers the token."""
 
     async def token(_, worker, days) -> str:
-        return f"{worker.directory.name}-{days}"
+        return f"{worker.directory.name}-{days:g}"
 
     monkeypatch.setattr(additions.Existing, "_push_token", token)
     directory, hosts = tmp_path / "chat", Hosts(tmp_path / "hosts")
@@ -539,7 +539,7 @@ def test_added_push_worker_is_installed_with_the_same_provider_keys(tmp_path: Pa
     environment = os.environ | {"PATH": f"{hosts.programs}:{os.environ['PATH']}"}
     assert [subprocess.call(script, env=environment) for _ in range(2)] == [0, 1]
     ((*_, command, _, file),) = hosts.started()
-    first, second = push_config.read(directory / "push/push.toml"), push_config.read(Path(file))
+    first, second = push_config(directory / "push/push.toml"), push_config(Path(file))
     assert (command, second.endpoints, second.token_file.read_text()) == ("push", "10.0.0.1:7001", "push2-7")
     assert (first.metrics_address, second.metrics_address) == ("10.0.3.1:9603", "10.0.3.2:9604")
     assert second.providers["webpush"].subject == "https://chat.example.org"
@@ -614,7 +614,7 @@ def test_init_overwrites_no_existing_file(tmp_path: Path) -> None:
         ("a --allow-origin=https://app/chat", "without a path"),
         ("a --allow-origin=https://a.org,b.org", "'b.org' is not an origin"),
         ("a --media-store=media", "absolute path"),
-        ("a --media-store=ftp://media", "--media-store is"),
+        ("a --media-store=ftp://media", "--media-store must be"),
         ("a --media-store=/var/tmp/media", "the systemd unit hides it"),
         ("a --backup-directory=backups", "absolute path"),
         ("a --backup-directory=/tmp/backups", "the systemd unit hides it"),

@@ -82,7 +82,7 @@ def test_a_removed_setting_is_ignored_with_one_line_from_every_source(config, ke
 def test_any_other_unknown_key_is_refused(config):
     result = config("check", "strict_everything = true")
     assert result.exit_code == 2
-    assert "unknown key 'strict_everything'" in result.stderr
+    assert "strict_everything is an unknown key" in result.stderr
 
 
 def test_defaults_keeps_a_closed_cluster_closed(config):

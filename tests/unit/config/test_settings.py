@@ -13,16 +13,9 @@ import pytest
 from kvraft.api.addresses import MemberAddresses, is_loopback, parse_address
 from kvraft.api.invitation import Invitation
 from kvraft.api.limits import NUMBER_MAX
-from kvraft.config.settings import (
-    RELOADABLE,
-    ServerConfig,
-    as_toml,
-    environment_variable,
-    flag,
-    load_config,
-    reloaded,
-)
-from kvraft.config.values import KEYS, ConfigError
+from kvraft.config.reader import environment_variable, flag
+from kvraft.config.settings import KEYS, RELOADABLE, ServerConfig, as_toml, load_config
+from kvraft.config.values import ConfigError
 from kvraft.node.settings import NodeSettings
 from kvraft.raft.settings import Settings
 
@@ -98,7 +91,7 @@ def test_every_setting_but_the_node_identity_has_a_default() -> None:
         log_format="text",
         insecure=False,
     )
-    assert {*KEYS, "notices"} == set(ServerConfig.__dataclass_fields__)
+    assert {*KEYS, "notices", "sources"} == {each.name for each in fields(ServerConfig)}
 
 
 @pytest.mark.parametrize("key", FLAGS)
@@ -161,7 +154,7 @@ def test_cells_with_the_same_name_and_members_have_different_cluster_ids() -> No
 
 @pytest.mark.parametrize("cell", ["-1", "65536", "one"])
 def test_an_invalid_cell_is_refused(cell: str) -> None:
-    with pytest.raises(ConfigError, match=r"--cell is .*from 0 to 65,535"):
+    with pytest.raises(ConfigError, match=r"--cell must be .*from 0 to 65,535"):
         load_with(cell=cell)
 
 
@@ -194,71 +187,68 @@ def test_unreadable_or_malformed_config_file_is_refused(path: Path) -> None:
 
 def test_unknown_config_key_is_refused_with_a_suggestion(path: Path) -> None:
     message = refused_file(path, FILE + "election_timeout = 5\n")
-    assert message.startswith(": unknown key 'election_timeout' (did you mean election_timeout_ms?)")
+    assert message.startswith(
+        ": line 9: election_timeout is an unknown key; did you mean election_timeout_ms?"
+    )
     assert "did you mean" not in refused_file(path, FILE + "zzz = 5\n")
 
 
 @pytest.mark.parametrize(
     ("line", "problem"),
     [
-        (
-            'flush_interval_ms = "500"',
-            "flush_interval_ms is '500'; it must be an integer from 100 to 600,000",
-        ),
-        ("flush_interval_ms = true", "flush_interval_ms is True"),
-        ("flush_interval_ms = 500.0", "flush_interval_ms is 500.0"),
-        ('insecure = "true"', "insecure is 'true'; it must be true or false"),
-        ("log_level = 3", "log_level is 3; it must be debug, info, warning or error"),
-        ("client_address = 7001", "client_address is 7001; it must be host:port"),
+        ('media_uploads_max = "500"', "media_uploads_max must be an integer from 1 to 10,000"),
+        ("flush_interval_ms = true", "flush_interval_ms must be a duration from 100ms to 10m"),
+        ("flush_interval_ms = 500.0", "flush_interval_ms must be a duration"),
+        ('insecure = "true"', "insecure must be true or false"),
+        ("log_level = 3", "log_level must be debug, info, warning or error"),
+        ("client_address = 7001", "client_address must be host:port"),
     ],
 )
 def test_config_file_values_are_type_checked(path: Path, line: str, problem: str) -> None:
-    assert problem in refused_file(path, FILE + line)
+    assert refused_file(path, FILE + line).startswith(f": line 9: {problem}")
 
 
 @pytest.mark.parametrize(
     ("members", "problem"),
     [
-        ("initial_members = 3", "initial_members is 3; it must be tables [[initial_members]]"),
-        ("initial_members = [1]", "initial_members is [1]"),
+        ("initial_members = 3", "initial_members must be tables [[initial_members]]"),
+        ("initial_members = [1]", "initial_members must be a table"),
         (
             "initial_members = [{ id = 1 }]",
-            "a member has no client_address; each needs id, client_address,",
+            "initial_members has no client_address, which must be host:port",
         ),
         (
             "initial_members = [{ id = 0, client_address = 'a:1', peer_address = 'a:2' }]",
-            "id of a member is 0",
+            "initial_members.id must be an integer from 1",
         ),
         (
             "initial_members = [{ id = 1, client_address = 'a', peer_address = 'a:2' }]",
-            "client_address of a member is 'a'",
+            "initial_members.client_address must be host:port",
         ),
         (
             "initial_members = [{ id = 1, client_adress = 'a:1', peer_address = 'a:2' }]",
-            "a member has the unknown key 'client_adress' (did you mean client_address?)",
+            "initial_members.client_adress is an unknown key; did you mean client_address?",
         ),
         ("initial_members = []", "initial_members is empty"),
     ],
 )
 def test_a_member_has_an_id_and_two_addresses(path: Path, members: str, problem: str) -> None:
     text = f"node_id = 1\ncluster_name = 'chat'\ndata_dir = '/d'\n{members}\n"
-    assert f": {problem}" in refused_file(path, text)
+    assert f": line 4: {problem}" in refused_file(path, text)
 
 
 @pytest.mark.parametrize("text", ["1", "1=a:1", "x=a:1,a:2", "1=a:1,a:2,a:3", "=a:1,a:2"])
 def test_malformed_member_flag_is_refused(text: str) -> None:
-    assert refused(initial_members=text).startswith(f"--initial-member is {text!r}; it must be")
+    assert refused(initial_members=text).startswith("--initial-member must be")
 
 
 def test_config_error_names_its_source(path: Path) -> None:
     assert refused_file(path, FILE + "node_id = 0".replace("node_id", "segment_bytes")).startswith(
-        ": segment_bytes"
+        ": line 9: segment_bytes"
     )
-    with pytest.raises(
-        ConfigError, match=r"^environment variable KVRAFT_NODE_ID is '0'; it must be an integer"
-    ):
+    with pytest.raises(ConfigError, match=r"^environment variable KVRAFT_NODE_ID must be an integer"):
         load(environment={"KVRAFT_NODE_ID": "0"}, **{k: v for k, v in FLAGS.items() if k != "node_id"})
-    assert refused(node_id="zero").startswith("--node-id is 'zero'; it must be an integer from 1 to")
+    assert refused(node_id="zero").startswith("--node-id must be an integer from 1 to")
 
 
 @pytest.mark.parametrize(
@@ -307,8 +297,8 @@ def test_sizes_and_durations_take_units(path: Path, key: str, text: str, value: 
 
 def test_every_size_and_duration_takes_units() -> None:
     for key, kind in KEYS.items():
-        assert (kind.metavar == "SIZE") == ("_bytes" in key)
-        assert (kind.metavar == "DURATION") == ("_ms" in key)
+        assert (kind.name == "SIZE") == ("_bytes" in key)
+        assert (kind.name == "DURATION") == ("_ms" in key)
 
 
 @pytest.mark.parametrize(
@@ -319,13 +309,12 @@ def test_every_size_and_duration_takes_units() -> None:
         ("state_quota_bytes", "-1GiB"),
         ("segment_bytes", "1MB"),
         ("backup_interval_ms", "1GiB"),
-        ("backup_interval_ms", "1M"),
         ("backup_interval_ms", "1s"),
         ("media_uploads_max", "1k"),
     ],
 )
 def test_a_wrong_unit_or_amount_is_refused(key: str, text: str) -> None:
-    assert refused(**{key: text}).startswith(f"{flag(key)} is {text!r}; it must be")
+    assert refused(**{key: text}).startswith(f"{flag(key)} must be")
 
 
 def test_segment_size_must_be_a_multiple_of_the_page_size() -> None:
@@ -396,7 +385,7 @@ def test_host_and_port_address_is_accepted(text: str, host: str, port: int) -> N
 def test_malformed_address_is_refused(text: str) -> None:
     with pytest.raises(ValueError, match="is not host:port"):
         parse_address(text)
-    assert "it must be host:port" in refused(client_address=text)
+    assert "must be host:port" in refused(client_address=text)
 
 
 @pytest.mark.parametrize("address", ["127.0.0.1:1", "127.9.9.9:1", "[::1]:1", "localhost:1"])
@@ -462,7 +451,9 @@ def test_each_tls_port_may_use_a_non_loopback_address(pem: str, tmp_path: Path) 
 
 
 def test_missing_certificate_file_is_reported(tmp_path: Path) -> None:
-    assert "there is no such file" in refused(tls_cert_file=str(tmp_path / "none.pem"), tls_key_file="x")
+    assert "none.pem cannot be accessed: No such file" in refused(
+        tls_cert_file=str(tmp_path / "none.pem"), tls_key_file="x"
+    )
 
 
 # --- a configuration that is shown, and one that changes --------------------------------------------
@@ -470,7 +461,7 @@ def test_missing_certificate_file_is_reported(tmp_path: Path) -> None:
 
 def test_printed_config_loads_to_the_same_settings(tmp_path: Path) -> None:
     config = load_with(disk_reserve_bytes="5", backup_keep="last=3", insecure="true")
-    lines = list(as_toml(config, {"disk_reserve_bytes": "--disk-reserve-bytes"}))
+    lines = list(as_toml(config))
     assert "disk_reserve_bytes = 5   # --disk-reserve-bytes" in lines
     assert 'log_level = "info"   # default' in lines
     file = tmp_path / "kvraft.toml"
@@ -481,9 +472,9 @@ def test_printed_config_loads_to_the_same_settings(tmp_path: Path) -> None:
 def test_config_reload_is_all_or_nothing() -> None:
     running = load_with()
     found = replace(running, disk_reserve_bytes=5, log_level="error")
-    assert reloaded(running, found) is found
+    running.check_reload(found, RELOADABLE)
     with pytest.raises(ConfigError, match="segment_bytes changed, which needs a restart"):
-        reloaded(running, replace(found, segment_bytes=65_536))
+        running.check_reload(replace(found, segment_bytes=65_536), RELOADABLE)
     assert {each.name for each in fields(ServerConfig)} > RELOADABLE
 
 

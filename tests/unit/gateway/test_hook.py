@@ -34,6 +34,7 @@ from kvraft.v1 import auth_pb2, message_pb2, pipeline_pb2, user_data_pb2
 from kvraft.wire.rate_limit import Pace
 from tests.support.fakes.hook_back_end import ALLOW, REFUSE, BackEnd, new_secret, running_back_end
 from tests.support.fakes.skipping_loop import SkippingLoop
+from tests.support.settings import from_flags
 
 PATIENCE_S = 60.0
 
@@ -45,9 +46,7 @@ def back_end(tmp_path: Path) -> Iterator[BackEnd]:
 
 
 def settings(*flags: str) -> GatewaySettings:
-    values = command.make_context("", ["--endpoints=127.0.0.1:1", *flags]).params
-    del values["stop_at_eof"], values["workers"], values["check"]
-    return GatewaySettings(**values)
+    return from_flags(GatewaySettings, command, "--endpoints=127.0.0.1:1", *flags)
 
 
 def send(to: str = "bob", **fields: Any) -> message_pb2.SendMessageRequest:
@@ -561,8 +560,8 @@ def test_secret_rotates_without_a_restart(back_end: BackEnd, monkeypatch: pytest
 def test_invalid_settings_are_refused_at_startup(back_end: BackEnd) -> None:
     url, secret, _ = back_end.flags
     for flags, message in {
-        (url,): "needs both",
-        (secret,): "needs both",
+        (url,): "set both",
+        (secret,): "set both",
         ("--hook-url=", secret): "not a URL",
         ("--hook-url=ftp://localhost", secret): "must begin with",
         ("--hook-url=http://app.invalid/", secret): "--insecure",

@@ -26,6 +26,7 @@ from kvraft.proxy import admission
 from kvraft.proxy.admission import Kind
 from kvraft.proxy.h2corn_workarounds import websocket
 from tests.support.fakes.one_node import one_node
+from tests.support.settings import from_flags
 from tests.unit.proxy.test_batch_calls import until
 
 ORIGIN = "https://app.example.org"
@@ -39,9 +40,7 @@ async def serving(*options: str) -> AsyncIterator[Gateway]:
         node.node.lead()
         node.node.told.feature_level = features.LATEST
         arguments = [f"--endpoints={node.endpoints}", f"--allow-origin={ORIGIN}", *options]
-        flags = command.make_context("", arguments).params
-        del flags["stop_at_eof"], flags["workers"], flags["check"]
-        gateway = application(GatewaySettings(**flags))
+        gateway = application(from_flags(GatewaySettings, command, *arguments))
         try:
             yield gateway
         finally:

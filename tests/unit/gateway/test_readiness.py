@@ -18,6 +18,7 @@ from kvraft.local.certs import LocalCertificates
 from kvraft.proxy.routing import NodeRoute, Nodes
 from kvraft.tls.credentials import PortCredentials
 from kvraft.tls.files import TlsFiles
+from tests.support.settings import from_flags
 from tests.unit.gateway.test_overload import Exchange, body
 from tests.unit.proxy.test_batch_calls import until
 
@@ -47,9 +48,8 @@ async def gateway_of(nodes: list[Node], *flags: str, has_served: bool = False):
             await node.server.start()
             stack.push_async_callback(node.server.stop, None)
         endpoints = ",".join(node.address for node in nodes)
-        params = command.make_context("", [f"--endpoints={endpoints}", *flags]).params
-        del params["stop_at_eof"], params["workers"], params["check"]
-        gateway, events = application(GatewaySettings(**params)), asyncio.Queue()
+        settings = from_flags(GatewaySettings, command, f"--endpoints={endpoints}", *flags)
+        gateway, events = application(settings), asyncio.Queue()
         gateway._shared.readiness._has_reached_leader = has_served
         events.put_nowait({"type": "lifespan.startup"})
         living = asyncio.create_task(gateway({"type": "lifespan"}, events.get, asyncio.Queue().put))

@@ -49,7 +49,7 @@ def test_the_default_settings_need_no_advice(check):
 def test_the_check_names_a_removed_key_or_flag(check, key):
     flag = key.replace("_", "-")
     for source, result in {
-        f"config.toml: {key}": check(f"{key} = false"),
+        f"config.toml: line 2: {key}": check(f"{key} = false"),
         f"--{flag}": check("", f"--{flag}"),
         f"--no-{flag}": check("", f"--no-{flag}"),
     }.items():
@@ -58,7 +58,10 @@ def test_the_check_names_a_removed_key_or_flag(check, key):
 
 
 def test_the_check_names_a_removed_variable(check):
-    assert check("", KVRAFT_REQUIRE_LEADER="true").stderr == f"{removed.notice('KVRAFT_REQUIRE_LEADER')}\n"
+    assert (
+        check("", KVRAFT_REQUIRE_LEADER="true").stderr
+        == f"{removed.notice('environment variable KVRAFT_REQUIRE_LEADER')}\n"
+    )
 
 
 def test_defaults_keep_a_gateway_closed(settings):
@@ -75,9 +78,10 @@ def test_require_auth_overrides_defaults_from_any_source(settings):
 
 
 def test_hook_fail_open_applies_only_to_an_outage(settings):
-    assert settings("", "--hook-fail-open").hook_fail_open_on_outage
-    assert settings("hook_fail_open = true").hook_fail_open_on_outage
-    assert not settings("hook_fail_open = false").hook_fail_open_on_outage
+    hook = 'hook_url = "https://127.0.0.1:1"\nhook_secret_file = "config.toml"\n'
+    assert settings(hook, "--hook-fail-open").hook_fail_open_on_outage
+    assert settings(hook + "hook_fail_open = true").hook_fail_open_on_outage
+    assert not settings(hook + "hook_fail_open = false").hook_fail_open_on_outage
 
 
 @pytest.mark.parametrize(
@@ -97,12 +101,15 @@ def test_a_token_has_a_limited_number_of_streams(tmp_path, policy, limit):
     ("text", "problem"),
     [
         ('listen = "0.0.0.0:8080"', "plaintext"),
-        ('cert_file = "config.toml"\nkey_file = "config.toml"', "need --ca-file"),
-        ('allow_origin = ["app.example.org"]', "--allow-origin"),
+        (
+            'cert_file = "config.toml"\nkey_file = "config.toml"',
+            "line 2: cert_file is set, but ca_file is not",
+        ),
+        ('allow_origin = ["app.example.org"]', "line 2: allow_origin must be a list of origins"),
         ('metrics_address = "9601"', "host:port"),
-        ('policy_file = "config.toml"', "unknown setting"),
-        ("hook_content = true", "--hook-url"),
-        ("check = true", "unknown key 'check'"),
+        ('policy_file = "config.toml"', "line 1: endpoints is an unknown key"),
+        ("hook_content = true", "line 2: hook_content is set, but hook_url is not"),
+        ("check = true", "line 2: check is an unknown key"),
     ],
 )
 def test_the_check_refuses_what_a_start_refuses(check, text, problem):

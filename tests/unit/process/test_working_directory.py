@@ -47,14 +47,14 @@ def test_an_inaccessible_file_is_an_error_of_its_setting(
 ) -> None:
     def stat(path: Path, **options: bool) -> os.stat_result:
         if path == key:
-            raise PermissionError(errno.EACCES, os.strerror(errno.EACCES))
+            raise PermissionError(errno.EACCES, os.strerror(errno.EACCES), str(path))
         return original(path, **options)
 
     key, original = tmp_path / "backup.key", Path.stat
     monkeypatch.setattr(Path, "stat", stat)
     result = CliRunner().invoke(main, [*CHECK.split(), f"--data-dir={tmp_path}", f"--backup-key-file={key}"])
     assert result.exit_code == 2
-    assert f"--backup-key-file is '{key}', which cannot be accessed: Permission denied" in result.stderr
+    assert f"--backup-key-file: {key} cannot be accessed: Permission denied" in result.stderr
 
 
 def test_a_child_node_imports_nothing_from_the_working_directory(tmp_path: Path) -> None:

@@ -76,12 +76,12 @@ def test_documented_policy_file_is_parsed(tmp_path: Path) -> None:
 @pytest.mark.parametrize(
     ("text", "problem"),
     [
-        ("method = []", "unknown setting method"),
-        ('methods = ["Fetch"]', "unknown RPC Fetch"),
-        ('methods = "Get"', "methods must be a list"),
-        ("streams_max = -1", "streams_max must be a positive integer or 0"),
-        ("requests_per_second = 0", "requests_per_second must be a positive integer$"),
-        ("streams_max = true", "streams_max must be a positive integer"),
+        ("method = []", "line 1: method is an unknown key"),
+        ('methods = ["Fetch"]', "line 1: methods: item 1 is not the name of an RPC"),
+        ("methods = [1]", "methods must be a list"),
+        ("streams_max = -1", "streams_max must be an integer from 0"),
+        ("requests_per_second = 0", "requests_per_second must be an integer from 1"),
+        ("streams_max = true", "streams_max must be an integer"),
         ("streams_max", "Expected '='"),
     ],
 )

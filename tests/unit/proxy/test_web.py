@@ -9,10 +9,11 @@ import pytest
 from click.testing import CliRunner
 
 from kvraft.commands.main import main
-from kvraft.gateway.commands import allowed_origins
+from kvraft.config import reader
+from kvraft.config.values import ConfigError
+from kvraft.gateway.settings import GatewaySettings
 from kvraft.process import exit_codes
-from kvraft.proxy import web
-from kvraft.proxy.web import web_flags
+from tests.support.settings import from_flags
 
 
 @pytest.mark.parametrize("command", ["gateway", "console"])
@@ -20,8 +21,8 @@ from kvraft.proxy.web import web_flags
     ("flags", "problem"),
     [
         (["--listen=0.0.0.0:8000"], "tokens would cross the network in plaintext"),
-        (["--listen=here"], "--listen: 'here' is not host:port"),
-        ([f"--tls-cert-file={Path(__file__)}"], "--tls-cert-file and --tls-key-file must be set together"),
+        (["--listen=here"], "--listen must be host:port"),
+        ([f"--tls-cert-file={Path(__file__)}"], "--tls-cert-file is set, but tls_key_file is not"),
     ],
 )
 def test_insecure_flags_are_a_usage_error(command: str, flags: list[str], problem: str) -> None:
@@ -29,49 +30,48 @@ def test_insecure_flags_are_a_usage_error(command: str, flags: list[str], proble
     assert (result.exit_code, problem in result.output) == (exit_codes.USAGE, True), result.output
 
 
-@pytest.mark.parametrize(
-    ("words", "expected"),
-    [([], "ca client key"), (["--endpoints=b:1"], ""), ([f"--ca-file={__file__}"], "test_web")],
-)
-def test_the_tls_variables_belong_to_the_endpoints_variable(words: list[str], expected: str) -> None:
-    @click.command()
-    @web_flags(listen="127.0.0.1:1")
-    def command(**flags: object) -> None:
-        click.echo(" ".join(flags[each].stem for each in ("ca_file", "cert_file", "key_file") if flags[each]))
-
-    files = {"KVRAFT_CA_FILE": "ca.pem", "KVRAFT_CERT_FILE": "client.pem", "KVRAFT_KEY_FILE": "key.pem"}
-    assert (
-        CliRunner().invoke(command, words, env={"KVRAFT_ENDPOINTS": "a:1", **files}).output == f"{expected}\n"
-    )
+def load(environment: dict[str, str] | None = None, **flags: object) -> GatewaySettings:
+    return reader.load(GatewaySettings, None, environment or {}, flags)
 
 
 @pytest.mark.parametrize(
-    ("names", "is_refused"),
-    [("cert key", True), ("cert", True), ("key", True), ("ca cert key", False), ("", False)],
+    ("flags", "expected"),
+    [({}, "ca cert key"), ({"endpoints": "b:1"}, ""), ({"ca_file": __file__}, "test_web")],
 )
-def test_a_client_certificate_without_a_ca_is_refused(
-    monkeypatch: pytest.MonkeyPatch, names: str, is_refused: bool
+def test_the_tls_variables_belong_to_the_endpoints_variable(
+    tmp_path: Path, flags: dict[str, str], expected: str
 ) -> None:
-    monkeypatch.setattr(web, "configure_logs", lambda **_: None)
-    command = click.command("proxy")(
-        web_flags("127.0.0.1:1")(lambda **flags: web.begin(web.WebSettings(**flags)))
-    )
-    words = [f"--{name}-file={__file__}" for name in names.split()]
-    result = CliRunner().invoke(command, ["--endpoints=127.0.0.1:1", *words])
-    assert result.exit_code == (2 if is_refused else 0)
+    variables = {"KVRAFT_ENDPOINTS": "a:1"}
+    for name in ("ca", "cert", "key"):
+        (tmp_path / name).touch()
+        variables[f"KVRAFT_{name.upper()}_FILE"] = str(tmp_path / name)
+    settings = load(variables, **flags)
+    files = (settings.ca_file, settings.cert_file, settings.key_file)
+    assert " ".join(each.stem for each in files if each) == expected
 
 
-def gateway_flags(path: Path, text: str, *words: str) -> dict[str, object]:
+def test_an_empty_variable_of_kvctl_is_unset() -> None:
+    assert load({"KVRAFT_ENDPOINTS": "a:1", "KVRAFT_CA_FILE": ""}).tls is None
+    assert load({"KVRAFT_ENDPOINTS": ""}, endpoints="b:1").endpoints == "b:1"
+
+
+@pytest.mark.parametrize("names", ["cert key", "cert", "key"])
+def test_a_client_certificate_without_a_ca_is_refused(names: str) -> None:
+    with pytest.raises(ConfigError, match=r"is set, but \w+_file is not"):
+        load(endpoints="a:1", **{f"{name}_file": __file__ for name in names.split()})
+
+
+def gateway_settings(path: Path, text: str, *words: str) -> GatewaySettings:
     path.write_text(f'endpoints = "127.0.0.1:1"\n{text}')
-    return main.commands["gateway"].make_context("gateway", [f"--config={path}", *words]).params
+    return from_flags(GatewaySettings, main.commands["gateway"], f"--config={path}", *words)
 
 
 def test_flags_override_the_gateways_file(tmp_path: Path) -> None:
     text = 'timeout = "1m30s"\nworkers = 2\nallow_origin = ["https://a"]\ncache = "k/"\nsse_online = true'
-    flags = gateway_flags(tmp_path / "gateway.toml", text, "--workers=3")
+    settings = gateway_settings(tmp_path / "gateway.toml", text, "--workers=3")
     names = ("timeout_s", "workers", "origins", "cached", "sse_online", "insecure")
-    assert [flags[each] for each in names] == [90, 3, ("https://a",), ("k/",), True, False]
-    assert gateway_flags(tmp_path / "gateway.toml", "insecure = false", "--timeout=0.5")["insecure"] is False
+    assert [getattr(settings, each) for each in names] == [90, 3, ("https://a",), ("k/",), True, False]
+    assert not gateway_settings(tmp_path / "gateway.toml", "insecure = true", "--no-insecure").insecure
 
 
 def test_paths_in_the_gateways_file_may_start_at_home(
@@ -79,21 +79,16 @@ def test_paths_in_the_gateways_file_may_start_at_home(
 ) -> None:
     monkeypatch.setenv("HOME", str(tmp_path))
     (tmp_path / "file").touch()
-    flags = gateway_flags(
-        tmp_path / "gateway.toml", 'ca_file = "~/file"\npolicy_file = "~/file"\ncache = "~/"'
-    )
-    assert [flags[each] for each in ("ca_file", "policy_file", "cached")] == [
-        *[tmp_path / "file"] * 2,
-        ("~/",),
-    ]
+    text = 'ca_file = "~/file"\ncache = "~/"'
+    settings = gateway_settings(tmp_path / "gateway.toml", text, "--policy-file=~/file")
+    assert settings.ca_file == settings.policy_file == tmp_path / "file"
+    assert settings.cached == ("~/",)
 
 
 @pytest.mark.parametrize(
     "words",
     [
         "gateway --config=~/file",
-        "gateway --endpoints=a:1 --policy-file=~/file",
-        "console --endpoints=a:1 --ca-file=~/file",
         "serve --config=~/file",
         "init chat a --jwks-file=~/file",
     ],
@@ -122,7 +117,7 @@ def test_paths_in_flags_may_start_at_home(
     ],
 )
 def test_origins_are_spelled_as_browsers_send_them(text: str, allowed: str) -> None:
-    assert allowed_origins([text]) == tuple(allowed.split())
+    assert load(endpoints="a:1", allow_origin=[text]).origins == tuple(allowed.split())
 
 
 @pytest.mark.parametrize(
@@ -130,31 +125,29 @@ def test_origins_are_spelled_as_browsers_send_them(text: str, allowed: str) -> N
     ["https://a.org,b.org", "https://*.a.org", "https://a.org/chat", "https://a.org:99999", "https://[1]"],
 )
 def test_an_invalid_origin_is_an_error(text: str) -> None:
-    with pytest.raises(ValueError, match="is not an origin"):
-        allowed_origins([text])
+    with pytest.raises(ValueError, match="--allow-origin must be a list of origins"):
+        load(endpoints="a:1", allow_origin=[text])
 
 
 def test_endpoints_may_be_a_list(tmp_path: Path) -> None:
     (path := tmp_path / "gateway.toml").write_text('endpoints = ["a:1", "b:1"]')
-    assert (
-        main.commands["gateway"].make_context("gateway", [f"--config={path}"]).params["endpoints"]
-        == "a:1,b:1"
-    )
+    assert reader.load(GatewaySettings, path, {}, {}).endpoints == "a:1,b:1"
 
 
 @pytest.mark.parametrize(
     ("text", "problem"),
     [
-        ("worker = 2", "unknown key 'worker'"),
-        ("workers = [2]", "workers cannot be"),
-        ("workers = 2.5", "not a valid integer"),
-        ('timeout = "1h"', "not in the range"),
-        ('timeout = "5GiB"', "not a duration"),
-        ('require_auth = ""', "must be true or false"),
-        ('sse_online = " "', "must be true or false"),
-        ("workers", "Expected '='"),
+        ("worker = 2", "worker is an unknown key; did you mean workers"),
+        ("workers = [2]", "workers must be an integer"),
+        ("workers = 2.5", "workers must be an integer"),
+        ('timeout = "1h"', "timeout must be a duration from 100ms to 10m"),
+        ('timeout = "5GiB"', "timeout must be a duration"),
+        ("memory_max = 800", "memory_max must be a size from 1 MiB"),
+        ('require_auth = ""', "require_auth must be true or false"),
+        ('sse_online = " "', "sse_online must be true or false"),
+        ("workers", "invalid TOML: Expected '='"),
     ],
 )
 def test_a_mistake_in_the_gateways_file_is_named(tmp_path: Path, text: str, problem: str) -> None:
-    with pytest.raises(click.BadParameter, match=problem):
-        gateway_flags(tmp_path / "gateway.toml", text)
+    with pytest.raises(ConfigError, match=f"gateway.toml: line 2: {problem}"):
+        gateway_settings(tmp_path / "gateway.toml", text)

@@ -20,15 +20,16 @@ from starlette.responses import PlainTextResponse
 from starlette.types import Receive, Scope, Send
 
 from kvraft.api.limits import REQUEST_BYTES_MAX
+from kvraft.console.commands import ConsoleSettings
 from kvraft.console.commands import console as command
 from kvraft.gateway.media_download import STALL_S
 from kvraft.local.certs import HOSTS
 from kvraft.proxy import web_server
 from kvraft.proxy.h2corn_workarounds import relay, websocket
-from kvraft.proxy.web import WebSettings
 from kvraft.tls.authority import Authorities
 from kvraft.tls.files import WatchedFiles
 from tests.faults.hostile import http2
+from tests.support.settings import from_flags
 
 CONT, TEXT, BINARY, CLOSE, PING, PONG = 0, 1, 2, 8, 9, 10
 HANDSHAKE = (
@@ -149,7 +150,7 @@ def run(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory
         tls = ssl.create_default_context(cafile=authorities.certify_caller("ann").ca_file)
 
     async def main(story: Callable[[Echo], Awaitable[None]], *flags: str) -> None:
-        settings = WebSettings(**command.make_context("", [*words, *flags]).params)
+        settings = from_flags(ConsoleSettings, command, *words, *flags)
         listening = socket.create_server(("127.0.0.1", 0))
         echo, full = Echo(listening.getsockname()[1], tls), PlainTextResponse("full", 503)
         async with (

@@ -11,11 +11,12 @@ from click.testing import CliRunner
 from cryptography.hazmat.primitives import serialization
 
 import kvraft.push
-from kvraft.push import config
 from kvraft.push.commands import push
+from tests.support.settings import push_config
 from tests.unit.push.mocks import Mocks, pem, point, rsa_key, unb64
 
 ENDPOINTS = 'endpoints = ["127.0.0.1:1"]\n'
+OPTIONAL = 'ttl = "1d"\nlog_level = "info"\nmetrics_address = "127.0.0.1:9601"\n'
 
 
 @pytest.fixture
@@ -29,7 +30,7 @@ def file(tmp_path: Path, monkeypatch) -> Path:
         (tmp_path / name).write_text(pem(mocks.apns.key))
     (tmp_path / "ca.pem").write_bytes((mocks.directory / "tls/mock/ca.pem").read_bytes())
     (tmp_path / "token").write_text("secret")
-    (tmp_path / "push.toml").write_text(push.help[push.help.index("\b") :].replace("\b", ""))
+    (tmp_path / "push.toml").write_text(OPTIONAL + push.help[push.help.index("\b") :].replace("\b", ""))
     return tmp_path / "push.toml"
 
 
@@ -49,11 +50,11 @@ def test_the_check_names_each_removed_setting(file: Path, monkeypatch: pytest.Mo
     result = run("--defaults=0.9", "check", "--config", file)
     assert result.exit_code == 0
     assert [line.partition(" is ignored")[0] for line in result.stderr.splitlines()] == [
-        "the key defaults",
-        "the key per_conversation",
-        "the key fast_recovery",
+        f"{file}: line 1: defaults",
+        f"{file}: line 2: per_conversation",
+        f"{file}: line 3: fast_recovery",
+        "environment variable KVRAFT_DEFAULTS",
         "--defaults",
-        "KVRAFT_DEFAULTS",
     ]
 
 
@@ -61,7 +62,7 @@ def test_push_providers_have_their_default_addresses(file: Path) -> None:
     text = file.read_text().replace("allowed_hosts", "#")
     development = text[text.index("[providers.apns]") : text.index("[providers.fcm]")]
     file.write_text(text + development.replace("providers.apns", "providers.dev").replace("false", "true"))
-    providers = config.read(file).providers
+    providers = push_config(file).providers
     assert {name: providers[name].url for name in ("apns", "dev", "fcm")} == {
         "apns": "https://api.push.apple.com",
         "dev": "https://api.sandbox.push.apple.com",
@@ -73,27 +74,27 @@ def test_push_providers_have_their_default_addresses(file: Path) -> None:
 @pytest.mark.parametrize(
     ("old", "new", "problem"),
     [
-        ("ttl =", "tll =", "unknown key tll; valid keys are "),
-        ('"1d"', '"29d"', "ttl: it must be from 1s to 28d"),
-        ('"1d"', "1", "ttl must be a string"),
+        ("ttl =", "tll =", "line 1: tll is an unknown key"),
+        ('"1d"', '"29d"', "ttl must be a duration from 1s to 28d"),
+        ('"1d"', "true", "ttl must be a duration"),
         ('"1d"', "", "line "),
-        ('"info"', '"loud"', "log_level must be one of debug, info"),
-        ("127.0.0.1:9601", "9601", "metrics_address: "),
-        ("10.0.0.2:7001", "10.0.0.2:x", "10.0.0.2:x"),
+        ('"info"', '"loud"', "log_level must be debug, info"),
+        ("127.0.0.1:9601", "9601", "metrics_address must be host:port"),
+        ("10.0.0.2:7001", "10.0.0.2:x", "endpoints must list host:port"),
         ('"ca.pem"', '"missing.pem"', "missing.pem"),
-        ('"token"', '"missing-token"', "missing-token"),
+        ('"token"', '"missing-token"', "token_file: the file cannot be accessed: No such file"),
         ("sandbox = false", 'sandbox = "no"', "providers.apns.sandbox must be true or false"),
         ("sandbox = false", 'url = "http://127.0.0.1"', "providers.apns.url must be an origin"),
-        ("sandbox =", "sandbx =", "unknown key providers.apns.sandbx"),
+        ("sandbox =", "sandbx =", "providers.apns.sandbx is an unknown key"),
         ("ABC123DEFG", "AuthKey", "providers.apns.key_id must be 10 capital letters and digits"),
-        ("topic =", "#", "providers.apns.topic is missing"),
-        ("AuthKey.p8", "missing.p8", "providers.apns.key_file: "),
-        ("AuthKey.p8", "ca.pem", "ca.pem is not an unencrypted P-256 private key"),
+        ("topic =", "#", "providers.apns has no topic"),
+        ("AuthKey.p8", "missing.p8", "missing.p8 cannot be accessed"),
+        ("AuthKey.p8", "ca.pem", "key_file must be a PEM file with an unencrypted P-256 private key"),
         ("AuthKey.p8", "-----BEGIN PRIVATE KEY-----MIGH", "give the name of a file"),
         ("service-account.json", "vapid.pem", "is not the JSON key of a service account"),
-        ("providers.fcm", "providers.android", "providers.android.type must be one of apns, fcm, webpush"),
+        ("providers.fcm", "providers.android", "providers.android must be a table whose type is apns"),
         ("mailto:", "", "providers.webpush.subject must be your contact"),
-        ('"push.example.org"', '"https://push.example.org"', "allowed_hosts must list names"),
+        ('"push.example.org"', '"https://push.example.org"', "allowed_hosts must be a list of names"),
     ],
 )
 def test_invalid_push_configuration_is_reported(file: Path, old: str, new: str, problem: str) -> None:
@@ -101,6 +102,7 @@ def test_invalid_push_configuration_is_reported(file: Path, old: str, new: str, 
     file.write_text(file.read_text().replace(old, new))
     result = run("check", "--config", file)
     assert (result.exit_code, result.output.count("\n")) == (2, 1)
+    assert result.output.startswith(f"kvraft: {file}: line ")
     assert problem in result.output
     assert "MIGH" not in result.output
 
@@ -108,7 +110,7 @@ def test_invalid_push_configuration_is_reported(file: Path, old: str, new: str, 
 def test_a_damaged_service_account_is_not_quoted(file: Path) -> None:
     account = file.with_name("service-account.json")
     account.write_text(json.dumps(json.loads(account.read_text()) | {"private_key": pem(rsa_key())[:500]}))
-    assert run("check", "--config", file).output.endswith("private_key: not an RSA private key\n")
+    assert run("check", "--config", file).output.endswith("private_key must be an RSA private key\n")
 
 
 def test_push_worker_requires_a_provider(file: Path) -> None:

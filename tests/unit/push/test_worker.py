@@ -24,6 +24,7 @@ from kvraft.push.metrics import METRICS
 from kvraft.push.process import providers_of
 from kvraft.rpc.users.feeds.push_requests import check_lease
 from kvraft.v1 import history_pb2, message_pb2, push_pb2
+from tests.support.settings import push_config
 from tests.unit.machine.users.message_store import MessageStore
 from tests.unit.push import mocks
 from tests.unit.push.mocks import Mocks, error, fcm_error
@@ -49,7 +50,7 @@ class World(MessageStore):
         self.delays_s: list[float] = []
 
     async def start(self, options: str = "") -> None:
-        settings = config.read(self.mocks.config(options))
+        settings = push_config(self.mocks.config(options))
         self.providers = await self.stack.enter_async_context(providers_of(settings))
         self.worker, self.stop = (
             worker.Worker(
@@ -273,7 +274,7 @@ def test_a_subject_without_a_public_domain_causes_a_warning(tmp_path, subject: s
     (file := tmp_path / "push.toml").write_text(
         f'[providers.webpush]\nkey_file = "key"\nsubject = "{subject}"'
     )
-    assert bool(config.read(file).warnings()) == warns
+    assert bool(push_config(file).warnings()) == warns
 
 
 @in_world

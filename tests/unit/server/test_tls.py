@@ -15,7 +15,8 @@ from cryptography.hazmat.primitives.asymmetric import ec, ed25519
 
 from kvraft.api.addresses import MemberAddresses
 from kvraft.commands.main import main
-from kvraft.config.settings import flag, load_config
+from kvraft.config.reader import flag
+from kvraft.config.settings import load_config
 from kvraft.server.join_flags import join_flags
 from kvraft.server.tls import NodeTls
 from kvraft.tls.authority import NODE_FILES, Authorities

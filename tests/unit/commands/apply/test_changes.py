@@ -88,7 +88,7 @@ def test_nodes_restart_one_at_a_time_and_the_leader_last(installed: Workstation,
 
 def test_a_hook_reaches_a_running_gateway(installed: Workstation, network: Network) -> None:
     installed.append("gateway/gateway.toml", HOOK.format(CREDENTIALS))
-    assert "hook.secret' does not exist" in installed.refused()
+    assert "hook.secret cannot be accessed: No such file" in installed.refused()
     for secret in (SECRET, SECRET.replace("AAA", "BBB")):
         (installed.chat / "gateway/hook.secret").write_text(secret)
         assert secret not in installed.apply()

@@ -47,7 +47,7 @@ def test_every_invalid_configuration_is_reported(installed: Workstation) -> None
     installed.append("node3/kvraft.toml", "colour = 1")
     installed.append("gateway/policy.toml", "flavour = 1")
     for output in (installed.refused("--dry-run"), installed.refused()):
-        assert "/etc/kvraft/kvraft.toml: unknown key 'colour'" in output
+        assert re.search(r"/etc/kvraft/kvraft.toml: line \d+: colour is an unknown key", output)
         assert "flavour" in output
 
 
