@@ -47,6 +47,7 @@ class LocationWatch:
         self.epoch = 0
         """Changes whenever the path may have led to another directory."""
         self._identity: object = None
+        """What identified the directory at the last check that it passed."""
         self._checking: asyncio.Task[bool] | None = None
         self._users = set[asyncio.Timeout]()
         self._is_hung = False
@@ -97,9 +98,8 @@ class LocationWatch:
         # These failures forbid nothing: in a full directory, old backups must still be deleted.
         self._note(await self._problem_of(lambda: location.accept(marker)))
         self.archive_problem = await self._problem_of(location.check_archive)
-        if (
-            identity := (location.markers, location.real_path, mounts_above(location.real_path))
-        ) != self._identity:
+        identity = location.markers, location.real_path, mounts_above(location.real_path)
+        if identity != self._identity:
             self.epoch, self._identity = self.epoch + 1, identity
         return True
 
@@ -111,7 +111,8 @@ class LocationWatch:
         return ""
 
     async def _call(self, function: Callable[[], T]) -> T:
-        """Waits for as long as the mount stays. A call to one that was replaced may never return."""
+        """Runs a function in a thread, and raises the alarm while it hangs. Raises LocationError if the
+        hung mount is replaced, because the call may then never return."""
         path, real_path = self.location.path, self.location.real_path
         mounted, began_s = mounts_above(path, real_path), time.monotonic()
         calling = asyncio.create_task(blocking.call(function))
@@ -155,7 +156,7 @@ class LocationWatch:
 
 
 def using(watch: LocationWatch | None) -> contextlib.AbstractAsyncContextManager[None]:
-    """Like `in_use`. A bucket has no watch, because it cannot be unmounted, and its requests time out."""
+    """Returns `watch.in_use()`. A bucket has no watch: it cannot be unmounted, and its requests time out."""
     return contextlib.nullcontext() if watch is None else watch.in_use()
 
 
