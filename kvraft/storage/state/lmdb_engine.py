@@ -236,9 +236,15 @@ class LmdbEngine:
         """See `Engine.append`."""
         with self._transaction(self._applied) as (transaction, tally), transaction.cursor() as cursor:
             for chunk in _chunks(rows):
-                cursor.putmulti([(key, _stored(key, value)) for key, value in chunk], append=True)
+                self._append(cursor, chunk)
                 for key, value in chunk:
                     tally.add(key, len(key) + len(value))
+
+    def _append(self, cursor: lmdb.Cursor, rows: list[tuple[bytes, bytes]]) -> None:
+        """Adds rows after the last one. The binding skips a row that is out of order, without an error."""
+        consumed, added = cursor.putmulti([(key, _stored(key, value)) for key, value in rows], append=True)
+        if added != consumed:
+            raise DamagedStateError(self._file, f"a key from {rows[0][0][:32].hex()} on is out of order")
 
     def sync(self) -> None:
         """Makes everything written durable, also without `sync_commits`."""
@@ -276,7 +282,7 @@ class LmdbEngine:
             yield from pages.rows(rows, start, end)
 
     def new_undo(self) -> LmdbUndo:
-        self._undo_files += 1  # the binding refuses to open a path twice
+        self._undo_files += 1
         return LmdbUndo(self._file.with_name(_UNDO_FILE.format(self._undo_files)))
 
     def close(self) -> None:
@@ -361,14 +367,14 @@ class LmdbEngine:
         # These files became obsolete in the previous write. It could not delete them, because it might have
         # been aborted, and the store's read transaction still listed their blocks.
         files.drop_before(self._oldest_file)
-        for key, label, contents in history.blocks():
-            location = files.append(contents)
-            checksum = row_checksum(key, contents)
-            entry = _BLOCK_ENTRY.pack(location.file, location.offset, location.size_bytes, checksum) + label
-            transaction.put(key, _stored(key, entry), db=self._blocks, append=True)
-        # Before the commit, or a power loss could leave locations of blocks that were never written.
-        files.sync()
         with transaction.cursor(self._blocks) as cursor:
+            for key, label, contents in history.blocks():
+                location = files.append(contents)
+                checksum = row_checksum(key, contents)
+                entry = _BLOCK_ENTRY.pack(location.file, location.offset, location.size_bytes, checksum)
+                self._append(cursor, [(key, entry + label)])
+            # Before the commit, or a power loss could leave locations of blocks that were never written.
+            files.sync()
             self._oldest_file = files.next_file
             while cursor.first():
                 location, _, label = _block_entry(self._file, *_item(cursor))
@@ -634,11 +640,13 @@ def _reserve_readers(file: Path) -> None:
     """Allocates LMDB's reader table, because a write to a mapped page without disk space kills the process.
     Raises OSError."""
     size_bytes = _READERS_HEADER_BYTES + READERS_MAX * _READER_BYTES
+    # Closing a descriptor would release LMDB's locks, if this process has the environment open already.
+    # And on a full disk, some file systems refuse even a range that is allocated.
+    if file.exists() and file.stat().st_blocks * 512 >= size_bytes:
+        return
     descriptor = os.open(file, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
     try:
-        # On a full disk, some file systems refuse even a range that is already allocated.
-        if os.fstat(descriptor).st_blocks * 512 < size_bytes:
-            reserve(descriptor, 0, size_bytes)
+        reserve(descriptor, 0, size_bytes)
     finally:
         os.close(descriptor)
 

@@ -58,7 +58,9 @@ class MemoryEngine:
                 self._tally.add(key, len(key) + len(value))
         if history is not None:
             blocks = self._blocks.copy()
-            blocks.update((block.key, block) for block in history.blocks())
+            for block in history.blocks():
+                assert not blocks or block.key > blocks.peekitem(-1)[0], "LMDB refuses a block out of order"
+                blocks[block.key] = block
             while blocks and history.obsolete(blocks.peekitem(0)[1].label):
                 blocks.popitem(0)
             self._blocks, self._history = blocks, history.extent

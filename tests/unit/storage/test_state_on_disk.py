@@ -12,6 +12,7 @@ import subprocess
 import sys
 from collections.abc import Iterator
 from pathlib import Path
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
@@ -19,7 +20,7 @@ import pytest
 from kvraft.raft.configuration import Configuration
 from kvraft.raft.types import Index, Term
 from kvraft.storage.errors import CorruptionError, DataDirectoryError, ExhaustedError, StorageError
-from kvraft.storage.interfaces import HistoryLimits
+from kvraft.storage.interfaces import Applied, HistoryExtent, HistoryLimits
 from kvraft.storage.state import (
     FIRST_GENERATION,
     LayeredState,
@@ -420,3 +421,31 @@ def occurrences(raw: bytes, part: bytes) -> list[int]:
         found.append(place)
         place = raw.find(part, place + 1)
     return found
+
+
+def test_a_row_that_is_appended_out_of_order_is_not_dropped_silently(tmp_path: Path) -> None:
+    with contextlib.closing(LmdbEngine.create(tmp_path / "state")) as engine:
+        engine.append([(b"b", VALUE)])
+        with pytest.raises(CorruptionError, match="out of order"):
+            engine.append([(b"c", VALUE), (b"a", VALUE)])
+
+
+def test_a_block_of_the_history_that_is_out_of_order_is_not_dropped_silently(tmp_path: Path) -> None:
+    applied = Applied(index=Index(1), term=Term(1), configuration=Configuration.of((1,)), digest=0)
+    extent = HistoryExtent(oldest_revision=1, revisions=1, size_bytes=1)
+    history = SimpleNamespace(
+        blocks=lambda: [(b"key", b"label", VALUE)], obsolete=lambda _: False, extent=extent
+    )
+    with contextlib.closing(LmdbEngine.create(tmp_path / "state")) as engine:
+        engine.write((), applied, history)
+        with pytest.raises(CorruptionError, match="out of order"):
+            engine.write((), applied, history)
+
+
+def test_a_refused_second_opening_keeps_the_locks_of_the_first(tmp_path: Path) -> None:
+    locking = "import fcntl, sys; fcntl.lockf(open(sys.argv[1], 'r+'), fcntl.LOCK_EX | fcntl.LOCK_NB, 1)"
+    command = [sys.executable, "-I", "-c", locking, data_file(tmp_path).with_name("lock.mdb")]
+    with contextlib.closing(open_first(tmp_path)):
+        with pytest.raises(StorageError, match="already open"):
+            open_first(tmp_path)
+        assert b"BlockingIOError" in subprocess.run(command, capture_output=True, check=False).stderr
