@@ -143,22 +143,15 @@ def renew(directory: Path, days: float) -> None:
     DIR may be a deployment from `kvraft init`. A CA is extended if it would expire first. Keys and names stay
     the same, so the new files can be installed in any order. Certificates from other CAs are not changed.
     """
-    from kvraft.commands.init.files import write_renewal_script
     from kvraft.tls.authority import Authorities
 
     with _refusing():
         results = Authorities(directory).renew(timedelta(days=days))
-        folders = sorted({each.parent for each in results})
-        scripts = [write_renewal_script(each) for each in folders if (each / "install.sh").exists()]
     for path, is_renewed in sorted(results.items()):
         click.echo(f"renewed {path}" if is_renewed else f"skipped {path}, which is from another CA")
     click.echo(f"\nProcesses that run from {directory} reload their files. Give the others the new ones.")
-    if scripts:
-        click.echo(
-            f"With systemd, run `kvraft apply {shlex.quote(str(directory))}`, or this for each machine:"
-        )
-    for each in scripts:
-        click.echo(f"  {shlex.quote(str(each))} root@HOST")
+    if any(directory.glob("*/*.service")):
+        click.echo(f"With systemd, run `kvraft apply {shlex.quote(str(directory))}`.")
 
 
 @certs.command()

@@ -12,7 +12,7 @@ import click
 
 from kvraft.api import removed
 from kvraft.commands.certs import certs
-from kvraft.commands.init.command import init
+from kvraft.commands.init_command import init
 from kvraft.config.flags import SettingOption, read_flags, read_flags_or_refuse, setting_flags
 from kvraft.config.settings import TOPICS, ServerConfig, as_toml
 from kvraft.config.values import ConfigError, ExplainedError, Kind, duration, read_directory

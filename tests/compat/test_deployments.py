@@ -48,7 +48,7 @@ def test_a_deployment_is_extended_and_renewed(releases: dict[str, Tree], tmp_pat
 def test_the_units_of_every_release_count_as_unedited(releases: dict[str, Tree]) -> None:
     files = [file for each in releases.values() for file in each.path.glob("kvraft/commands/init/*.service")]
     assert files
-    assert [each for each in files if units.is_edited(each, [], {})] == []
+    assert [each for each in files if units.is_edited(each.name, each.read_text(), [], [])] == []
 
 
 def install_by_script(source: Path, machine: Machine) -> None:
@@ -77,6 +77,9 @@ def test_apply_adopts_and_upgrades_a_deployment(
     for name, host in zip(("node1", "node2", "node3", "gateway"), (*NODES, GATEWAY), strict=True):
         install_by_script(station.chat / name, network[host])
     network.sleep(10)
+    unit, line = network[NODES[0]].path("/etc/systemd/system/kvraft.service"), "\nProtectSystem=full"
+    disabled = "\n# Disabled for the storage of backups or media: ProtectSystem=full"
+    unit.write_text(unit.read_text().replace(line, disabled))  # as the script did for a link into /usr
 
     edited = network[GATEWAY].path("/etc/kvraft/policy.toml")
     edited.write_text("streams_max = 7\n")

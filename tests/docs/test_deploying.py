@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 import os
 import re
-import shlex
 import sys
 import tempfile
 from contextlib import AsyncExitStack
@@ -14,40 +13,35 @@ from pathlib import Path
 import pytest
 
 from kvraft.local.ports import free_ports
+from kvraft.version import __version__
 from tests.cluster.support.harness import PATIENCE_S, eventually
 from tests.docs.blocks import ROOT, blocks_of
 from tests.docs.messenger import NEEDS_CHROMIUM, Browser, expect
 from tests.docs.systemd_hosts import Hosts
 from tests.docs.test_tutorial import Reader, have_status, say
 from tests.support.launcher import relay
+from tests.unit.commands.apply.workstation import write_wheel
 
 PAGE = ROOT / "docs" / "operating" / "deploying.md"
 COMMANDS_MAX = 7
 THREE_MACHINES, ONE_MACHINE = (each.code for each in blocks_of(PAGE) if each.code.startswith("kvraft init"))
 (APPLICATION,) = (each.code for each in blocks_of(PAGE) if each.code.startswith("sed"))
 (FIRST_MESSAGE,) = (each.code for each in blocks_of(PAGE) if each.code.startswith("python - <<"))
-INSTALL_SCRIPTS = """\
-chat/node1/install.sh root@127.0.0.11
-chat/node2/install.sh root@127.0.0.12
-chat/node3/install.sh root@127.0.0.13
-chat/gateway/install.sh root@localhost
-. chat/admin/env
-kvctl health --wait --timeout 60
-"""
-"""They take the place of `kvraft apply`, which tests/deploy/machines runs."""
 pytestmark = [*NEEDS_CHROMIUM]
 
 
 class Workstation:
     """An operator's shell."""
 
-    def __init__(self, directory: Path, reader: Reader) -> None:
+    def __init__(self, directory: Path, reader: Reader, stack: AsyncExitStack) -> None:
         self._directory, self._reader = directory, reader
         self._hosts = Hosts(directory / "hosts")
         self._sourced = ""
+        stack.callback(self._hosts.kill)
+        write_wheel(directory / "dist", __version__, ROOT / "kvraft")
 
     async def run(self, line: str) -> tuple[int | None, str]:
-        """Returns the exit code and the output of a command, and starts the units that it enables."""
+        """Returns the exit code and the output of a command."""
         if line.startswith(". "):
             self._sourced += f"{line}\n"
         if line.endswith("&"):
@@ -62,8 +56,6 @@ class Workstation:
             stderr=asyncio.subprocess.STDOUT,
         )
         printed, _ = await asyncio.wait_for(process.communicate(), 3 * PATIENCE_S)
-        for command in self._hosts.started():
-            await self._reader.run(shlex.join(command))
         return process.returncode, printed.decode()
 
 
@@ -80,13 +72,9 @@ async def deploy(workstation: Workstation, block: str) -> None:
     code, printed = await workstation.run(f"{init} --metrics-port {free_ports(4)[0]}")
     assert code == 0, printed
     assert "".join(f"  {each}\n" for each in others) in printed
-    uses_systemd = others[0].startswith("kvraft apply")
-    for line in INSTALL_SCRIPTS.splitlines() if uses_systemd else others:
+    for line in (*others, ". chat/admin/env", "kvctl health"):
         code, printed = await workstation.run(line)
         assert code == 0, f"{line}\n{printed}"
-    if uses_systemd:
-        code, printed = await workstation.run(INSTALL_SCRIPTS.splitlines()[0])
-        assert (code, "nothing was installed" in printed) == (1, True), printed
 
 
 async def chat(reader: Reader, browser: Browser, workstation: Workstation, *, is_local: bool) -> None:
@@ -115,9 +103,7 @@ async def chat(reader: Reader, browser: Browser, workstation: Workstation, *, is
     (port,) = free_ports(1)
     code, printed = await workstation.run(f"kvraft init chat --add push 127.0.0.1 --metrics-port {port}")
     assert code == 0, printed
-    assert await succeeds(
-        printed.splitlines()[-1].strip() if is_local else "chat/push/install.sh root@127.0.0.1"
-    )
+    assert await succeeds(printed.splitlines()[-1].strip())
     ready = f"curl -s --noproxy 127.0.0.1 --fail http://127.0.0.1:{port}/readyz"
     await eventually(lambda: succeeds(ready), "the push worker leases with its own token")
     assert browser.faults == []
@@ -135,14 +121,14 @@ def test_few_commands_lead_to_a_first_message() -> None:
 @pytest.mark.sampled
 @pytest.mark.skipif(sys.platform != "linux", reason="only Linux has all of 127.0.0.0/8")
 @pytest.mark.parametrize("block", [THREE_MACHINES, ONE_MACHINE], ids=["three machines", "one machine"])
-@pytest.mark.needs("curl", "tar")
+@pytest.mark.needs("curl")
 def test_deployment_guide_leads_to_a_working_chat(block: str) -> None:
     async def story() -> None:
         async with AsyncExitStack() as stack:
             # `tmp_path` is too long for the paths of the nodes' sockets.
             directory = Path(stack.enter_context(tempfile.TemporaryDirectory()))
             reader = Reader(directory, stack)
-            workstation = Workstation(directory, reader)
+            workstation = Workstation(directory, reader, stack)
             await deploy(workstation, localized(block, reader.ports))
             await chat(reader, await Browser.launch(stack), workstation, is_local=block == ONE_MACHINE)
 

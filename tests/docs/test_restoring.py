@@ -24,15 +24,17 @@ from kvraft.backup.archive import catalog
 from kvraft.backup.archive.store import open_store
 from kvraft.client import KvraftError, SyncClient, TlsFiles, Unauthenticated
 from kvraft.local.ports import free_ports
+from kvraft.version import __version__
 from tests.cluster.support.archives import newest_history
 from tests.cluster.support.harness import PATIENCE_S, until
 from tests.cluster.support.machines import documented
+from tests.docs.blocks import ROOT
 from tests.docs.running import commands_of, looks_like
 from tests.docs.systemd_hosts import Hosts
 from tests.support.launcher import relay
+from tests.unit.commands.apply.workstation import write_wheel
 
 pytestmark = [
-    pytest.mark.needs("tar"),
     pytest.mark.skipif(sys.platform != "linux", reason="only Linux has all of 127.0.0.0/8"),
 ]
 
@@ -57,7 +59,7 @@ class Workstation(ExitStack):
         ran = subprocess.run(
             ["sh", "-ec", self._sourced + line],
             cwd=self.root,
-            env=os.environ | {"PATH": path, "USER": "operator"},
+            env=os.environ | {"PATH": path},
             stdout=subprocess.PIPE,
             stderr=subprocess.STDOUT,
             text=True,
@@ -65,8 +67,6 @@ class Workstation(ExitStack):
             check=False,
         )
         assert ran.returncode == exit_code, f"{line}\n{ran.stdout}"
-        for command in self._hosts.started():
-            self._start(command)
         return ran.stdout
 
     def _start(self, command: list[str]) -> None:
@@ -74,6 +74,7 @@ class Workstation(ExitStack):
         self._nodes.append(subprocess.Popen([*command, *flags], cwd=self.root))
 
     def kill(self) -> None:
+        self._hosts.kill()
         for node in self._nodes:
             node.kill()
             node.wait()
@@ -128,19 +129,16 @@ def texts(client: SyncClient, user_id: str) -> list[str]:
 
 def test_two_cells_return_after_the_loss_of_their_machines(shell: Workstation) -> None:
     first, joined, other = (f"127.0.0.1{each}:{shell.port}" for each in (1, 2, 3))
-    stores = "--backup-directory /srv/BACKUPS --media-store /srv/MEDIA"
-    shell.run(f"kvraft init chat {first} --systemd --metrics-port 0 {stores}")
+    shell.run(f"kvraft init chat {first} --systemd --metrics-port 0 --media-store /mnt/media")
+    shutil.rmtree(shell.root / "chat/gateway")  # test_deploying.py installs one
     config = shell.root / "chat/node1/kvraft.toml"
-    text = config.read_text().replace("/srv/BACKUPS", f"{shell.root}/backups")
-    config.write_text(text.replace("/srv/MEDIA", f"{shell.root}/media"))
-    shell.run("chat/node1/install.sh root@127.0.0.11")
+    config.write_text(config.read_text().replace("/var/lib/kvraft", "/srv/kvraft"))
+    write_wheel(shell.root / "dist", __version__, ROOT / "kvraft")
+    shell.run("kvraft apply chat --wheels dist")
     admin, old = shell.client("admin"), shell.client("service")
     shell.run(f"kvraft init chat --add node {joined}")
-    shell.run("chat/node2/install.sh root@127.0.0.12")
-    until(lambda: not any(each.learner for each in admin.cluster.status().members), "node 2 votes")
     adding = re.sub(r" 10\.0\.1\.[23](:7002)?", "", documented("sharding.md", "--add cell"))
     adding = adding.replace("10.0.1.1:7002", f"127.0.0.13:{shell.port + 1}").replace(" 10.0.1.1", f" {other}")
-    adding = adding.replace("kvraft apply chat", "chat/cell1/node1/install.sh root@127.0.0.13")
     for command, _ in commands_of(adding):
         if "shard apply" not in command:  # one node and one shard suffice
             shell.run(command)
@@ -154,21 +152,19 @@ def test_two_cells_return_after_the_loss_of_their_machines(shell: Workstation) -
     refusal = shell.run("kvraft init chat --restore 2020-01-01T00:00:00Z", exit_code=2)
     assert "the earliest reachable time is" in refusal
     assert texts(old, "bob") == ["before"]
-    assert not list(shell.root.glob("hosts/*/var/lib/kvraft/re[ps][lt]*"))
+    assert not list(shell.root.glob("hosts/*/srv/kvraft/re[ps][lt]*"))
     shell.archived(0, 1)
 
     shell.kill()
     for machine in ("127.0.0.11", "127.0.0.13"):
         shutil.rmtree(shell.root / "hosts" / machine)
-    (shell.root / "hosts/127.0.0.12/pid").unlink()
+    shell.run("kvraft apply chat --no-start")
     commands = commands_of(
         re.sub(r"--restore \S+", "--restore latest", documented("restoring.md", "media adopt"))
     )
     assert len(commands) <= 6
     for command, shown in commands:
-        if not command.startswith(
-            ("scp", "kvraft apply chat gateway")
-        ):  # test_deploying.py installs a gateway
+        if not command.startswith(("scp", "kvraft apply chat gateway")):
             printed = shell.run(command.replace("0,1,2", "0,1"))
             assert looks_like(shown, printed), printed
 

@@ -61,6 +61,7 @@ def test_a_wheel_of_the_checkout_is_that_of_its_source_distribution(tmp_path: Pa
         written = files.read("kvraft/commit.txt").decode().partition("-")[0].strip()
         assert commit.stdout.startswith(written)
         assert len(written) == 12
+        assert files.read("kvraft/constraints.txt") == (ROOT / "tools/packaging/constraints.txt").read_bytes()
         assert {"kvraft/py.typed", "kvctl/__main__.py", "kvraft/gateway/static/chat.js"} <= set(
             files.namelist()
         )

@@ -1,4 +1,4 @@
-"""Builds the C extensions, and records the source commit in built packages for `kvraft --version`."""
+"""Builds the C extensions, and adds the source commit and the tested dependencies to built packages."""
 
 from __future__ import annotations
 
@@ -14,6 +14,8 @@ from typing import Any
 from hatchling.builders.hooks.plugin.interface import BuildHookInterface
 
 COMMIT = "kvraft/commit.txt"
+LOCK, CONSTRAINTS = "tools/packaging/constraints.txt", "kvraft/constraints.txt"
+"""`kvraft apply` installs these versions."""
 BUILDER = "tools/packaging/extensions.py"
 CYTHON = "cython>=3.3,<4"
 
@@ -32,6 +34,8 @@ class BuildHook(BuildHookInterface[Any]):
             return
         self._add_extensions(build_data)
         self._add_commit(build_data)
+        if self.target_name == "wheel":
+            build_data["force_include"][LOCK] = CONSTRAINTS
 
     def finalize(self, *_: object) -> None:
         """Removes the temporary files."""

@@ -6,7 +6,7 @@ Modules:
     applying       the steps of one run
     targets        reads the directory: each process, its machine and its files
     endpoints      makes the lists of endpoints follow the nodes
-    units          replaces an unedited systemd unit with that of the installed release
+    units          tells an edited systemd unit from a release's, and adapts it to the storage
     wheels         the software to install
     connection     calls the agent over SSH
     agent          the code that runs on a machine
@@ -17,5 +17,7 @@ Modules:
     rollout        installs and restarts the processes in a safe order
     readiness      waits until a process is ready
     removal        uninstalls the processes
+    restoring      the steps of `kvraft init --restore`
+    restored_node  one node during a restore
     report         the printed lines
 """

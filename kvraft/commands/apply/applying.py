@@ -8,7 +8,6 @@ from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
 
-from kvraft.api import text_files
 from kvraft.commands.apply import targets
 from kvraft.commands.apply.prerequisites import Prerequisites
 from kvraft.commands.apply.removal import Removal
@@ -16,7 +15,6 @@ from kvraft.commands.apply.report import Report, line
 from kvraft.commands.apply.rollout import Rollout
 from kvraft.commands.apply.site import FailedError, Site, changing
 from kvraft.commands.apply.wheels import Wheels
-from kvraft.commands.init import env_files
 from kvraft.commands.init.additions import Existing
 from kvraft.commands.init.deployment import WHEELS
 from kvraft.tls.authority import edit_file
@@ -53,7 +51,8 @@ def install(request: Request, report: Report, source: Path | None, *, timeout_s:
                 if not report.is_dry_run:
                     software.store(store)
                 report.change("workstation", "store", f"the wheels of {software.version} in {store}")
-            outdated = _update_env_files(existing, report)
+            _update_env_files(existing, report)
+            outdated = existing.outdated_env_files()
         rollout = Rollout(site, software.build, report, timeout_s or 0)
         if timeout_s is None:
             rollout.install()
@@ -64,7 +63,7 @@ def install(request: Request, report: Report, source: Path | None, *, timeout_s:
 
 
 def uninstall(request: Request, report: Report, *, deletes_data: bool) -> None:
-    """Needs no wheels."""
+    """Removes the processes from their machines."""
     every = targets.Reader(Existing(request.directory, None), request.ssh_user, []).targets()
     with Site(report, overwrites=request.overwrites, adopts_data=request.adopts_data) as site:
         site.connect(every, targets.select(every, request.names, request.directory))
@@ -79,24 +78,10 @@ def _stored(store: Path) -> list[Wheels]:
     return []
 
 
-def _update_env_files(existing: Existing, report: Report) -> list[str]:
-    """Returns a problem for each file that still names a former node."""
-    known = existing.known_addresses()
-    current = [str(each.address) for each in existing.nodes]
-    wanted = [str(each.address) for each in existing.nodes if not each.cell]
+def _update_env_files(existing: Existing, report: Report) -> None:
     if not report.is_dry_run:
-        existing.remember_addresses(known)
-    problems = []
-    for file in filter(Path.exists, existing.env_files):
-        try:
-            text, _ = env_files.edited(file, current, wanted, known)
-        except ValueError as error:
-            report.warn("workstation", str(error))
-            text = None
-        if text is not None:
-            if not report.is_dry_run:
-                edit_file(file, text.encode())
-            report.change("workstation", "update", f"the endpoints in {file}")
-        if numbers := env_files.lines_naming(text or text_files.read_settings(file), known - set(current)):
-            problems.append(f"line {numbers[0]} of {file} names a former node; edit it by hand")
-    return problems
+        existing.remember_addresses()
+    for file, text in existing.endpoint_updates().items():
+        if not report.is_dry_run:
+            edit_file(file, text.encode())
+        report.change("workstation", "update", str(file))

@@ -8,7 +8,6 @@ import tomlkit
 
 from kvraft.api import text_files
 from kvraft.commands.init.deployment import Node
-from kvraft.commands.init.env_files import address_of
 
 
 def updated(config: str, nodes: Sequence[Node], known: Collection[str]) -> str:
@@ -20,14 +19,19 @@ def updated(config: str, nodes: Sequence[Node], known: Collection[str]) -> str:
     document = tomlkit.parse(config)
     value = document.unwrap().get("endpoints", "")
     entries = list(map(str, value)) if isinstance(value, list) else text_files.split_list(str(value))
-    listed = set(map(address_of, entries))
+    listed = set(map(_address_of, entries))
     if listed.isdisjoint(known):
         return config
     current = {str(each.address): each.cell for each in nodes}
     cells = {0, *(cell for address, cell in current.items() if address in listed)}
-    wanted = [each for each in entries if address_of(each) in current or address_of(each) not in known]
+    wanted = [each for each in entries if _address_of(each) in current or _address_of(each) not in known]
     wanted += [address for address, cell in current.items() if cell in cells and address not in listed]
     if wanted == entries:
         return config
     document["endpoints"] = wanted if isinstance(value, list) else ",".join(wanted)
     return tomlkit.dumps(document)
+
+
+def _address_of(endpoint: str) -> str:
+    """Returns the form in which endpoints are compared."""
+    return endpoint.removeprefix("https://").removesuffix("/").lower()

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import base64
 import os
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
@@ -15,9 +16,8 @@ from kvraft.commands.apply.cell import Cell, id_of
 from kvraft.commands.apply.plan import Plan
 from kvraft.commands.apply.report import Report
 from kvraft.commands.apply.site import Site
-from kvraft.commands.apply.targets import GATEWAY, NODE, PUSH
+from kvraft.commands.apply.targets import GATEWAY, NODE, PUSH, directories_in
 from kvraft.commands.apply.wheels import Wheels, release_of
-from kvraft.commands.init.unit_storage import directories_in
 
 _PARALLEL_MAX = 16
 
@@ -39,7 +39,7 @@ class Prerequisites:
                     self._check_node(plan)
                     if not accepts_local_backups:
                         self._check_backup_volume(plan)
-            except MachineError as error:
+            except (MachineError, ValueError) as error:
                 self._site.object_to(plan.target, str(error))
         self._on_all(self._check_storage, [each for each in self._site.plans if each.target.kind is NODE])
         for cell in self._site.cells if starts else ():
@@ -92,9 +92,7 @@ class Prerequisites:
 
     def _check_node(self, plan: Plan) -> None:
         target = plan.target
-        if not target.settings.get("local_socket"):
-            problem = 'set local_socket = "/run/kvraft/admin.sock", at which its health is checked'
-            self._site.object_to(target, problem)
+        target.check_node()
         earlier = plan.installed_setting("data_dir") or target.data_directory
         if not plan.has_data and plan.call(storage.has_data, earlier):
             problem = f"its data is in {earlier}. Stop the node, and move it to {target.data_directory} first"
@@ -181,8 +179,9 @@ class Prerequisites:
         target, build = plan.target, self._wheels.build
         if plan.writes or plan.removals or plan.needs_restart(build):
             changes = {each: plan.encoded(each) for each in plan.writes} | dict.fromkeys(plan.removals)
+            changes[target.config_path] = base64.b64encode(target.config_text.encode()).decode()
             plan.call(checks.validate, build, target.check_arguments, target.variables, changes)
-            plan.call(checks.check_public, _foreign_files(plan))
+            plan.call(checks.check_public, _foreign_files(plan), plan.groups)
 
 
 def _foreign_files(plan: Plan) -> list[str]:

@@ -56,6 +56,17 @@ def wait_for_node(plan: Plan, cell: Cell, timeout_s: float) -> None:
     _retry(plan, check, "it was not ready", timeout_s)
 
 
+def wait_for_cluster_id(plan: Plan, cluster_id: str, timeout_s: float) -> None:
+    """Waits until a node belongs to this cluster, even if it does not serve yet. Raises MachineError."""
+
+    def check() -> None:
+        _running_state(plan)
+        if (found := status_of(plan)["cluster_id"]) != cluster_id:
+            raise MachineError(f"it reports the cluster ID {found}")
+
+    _retry(plan, check, f"it has not joined the restored cluster {cluster_id}", timeout_s)
+
+
 def wait_for_client(plan: Plan, timeout_s: float) -> None:
     """Waits until a gateway or a push worker passes /readyz, if it has that. Raises MachineError."""
     settings, is_gateway = plan.target.settings, plan.target.kind is GATEWAY
@@ -72,7 +83,7 @@ def wait_for_client(plan: Plan, timeout_s: float) -> None:
 
 
 def is_client_ready(plan: Plan) -> bool:
-    """Does not wait."""
+    """Returns whether a gateway or a push worker is ready now."""
     try:
         wait_for_client(plan, 0)
     except MachineError:
@@ -81,6 +92,13 @@ def is_client_ready(plan: Plan) -> bool:
 
 
 def _check_started(plan: Plan) -> None:
+    if not _running_state(plan)["is_started"]:
+        unit = plan.target.kind.unit
+        raise MachineError(f"{unit} is still starting; see `journalctl --unit {unit}`")
+
+
+def _running_state(plan: Plan) -> service.State:
+    """Returns the state of the unit, and ends the wait if it has failed."""
     unit = plan.target.kind.unit
     try:
         state = plan.call(service.state, unit)
@@ -88,8 +106,7 @@ def _check_started(plan: Plan) -> None:
             raise MachineError(f"{unit} has failed. Its log ends with:\n{plan.call(service.log, unit)}")
     except MachineError as error:
         raise _ExitedError(str(error)) from None
-    if not state["is_started"]:
-        raise MachineError(f"{unit} is still starting; see `journalctl --unit {unit}`")
+    return state
 
 
 def _retry(plan: Plan, check: Callable[[], None], failure: str, timeout_s: float) -> None:

@@ -7,8 +7,8 @@ from kvraft.commands.apply.cell import Cell, id_of
 from kvraft.commands.apply.plan import Plan
 from kvraft.commands.apply.report import Report
 from kvraft.commands.apply.site import Site, changing
-from kvraft.commands.apply.targets import NODE
-from kvraft.commands.init.unit_storage import STORAGE_KEYS, directories_in
+from kvraft.commands.apply.targets import NODE, directories_in
+from kvraft.commands.init.deployment import STORAGE_KEYS
 
 
 class Removal:

@@ -11,7 +11,7 @@ from kvraft.commands.apply.cell import Cell, id_of, is_serving
 from kvraft.commands.apply.plan import Plan
 from kvraft.commands.apply.report import Report
 from kvraft.commands.apply.site import Site, changing
-from kvraft.commands.apply.targets import GATEWAY, NODE
+from kvraft.commands.apply.targets import DATA_DIRECTORY, GATEWAY, NODE
 from kvraft.commands.init.deployment import INITIAL_AUTH
 from kvraft.tls.authority import edit_file
 
@@ -87,7 +87,7 @@ class Rollout:
         if not plans or not ((is_new and is_dry_run) or cell.has_auth(is_new=is_new)):
             return
         for plan in plans:
-            source = plan.target.files[_INITIAL_AUTH].source
+            source = plan.target.directory / INITIAL_AUTH
             with changing(plan.target):
                 if not is_dry_run:
                     plan.call(files.remove, [_INITIAL_AUTH])
@@ -126,27 +126,24 @@ class Rollout:
     def _repair_permissions(self, plan: Plan) -> None:
         if not plan.repairs:
             return
+        repaired = plan.repairs
         if not self._report.is_dry_run:
             plan.call(service.add_user, plan.target.kind.owner)
-            plan.call(permissions.repair, plan.repairs)
-        self._report.change(plan.target, "repair", f"the owner or mode of {_listed(sorted(plan.repairs))}")
+            repaired = plan.call(permissions.repair, plan.permissions, plan.groups)
+        self._report.change(plan.target, "repair", f"the owner or mode of {_listed(sorted(repaired))}")
 
     def _write_files(self, plan: Plan) -> None:
         """The steps are in an order in which the next run finds those that an interruption has left."""
         target, is_dry_run, is_due = plan.target, self._report.is_dry_run, plan.needs_restart(self._build)
         self._site.save_edits(plan, [*plan.writes, *plan.removals])
         self._repair_permissions(plan)
+        self._prepare_data(plan)
         if not is_dry_run and (is_due or plan.writes or plan.removals):
             plan.call(service.add_user, target.kind.owner)
             self._prepare_backups(plan)
             if is_due and plan.record is not None:
                 plan.call(files.write_record, target.kind.unit, {**plan.record, "running": ""})
-            uploads = {
-                path: files.Upload(base64=plan.encoded(path), mode=file.mode, owner=file.owner)
-                for path, file in target.files.items()
-                if path in plan.writes
-            }
-            plan.call(files.install, uploads)
+            plan.call(files.install, {path: plan.upload(path) for path in plan.writes})
             plan.call(files.remove, plan.removals)
         self._record(plan, "" if is_due else plan.fingerprint(self._build))
         for verb, paths in (("write", plan.writes), ("delete", plan.removals)):
@@ -155,21 +152,30 @@ class Rollout:
         for path in plan.abandoned:
             self._report.warn(target, f"{path} has left the directory, but stays because it was edited")
         if is_due and not is_dry_run:
-            is_written = f"{service.UNITS}/{target.kind.unit}" in plan.writes
+            is_written = any(each.startswith(service.UNITS) for each in (*plan.writes, *plan.removals))
             plan.call(service.reload_unit, target.kind.unit, is_written=is_written)
         # Only now, because the earlier contents show that a machine without a record was not edited.
         for file in target.files.values():
-            if file.wanted != file.stored:
+            if file.source is not None and file.wanted != file.stored:
                 if not is_dry_run:
                     edit_file(file.source, file.wanted)
                 self._report.change(target, "update", str(file.source))
+
+    def _prepare_data(self, plan: Plan) -> None:
+        """Creates the data directory of a new node, unless it is the one that systemd creates."""
+        directory = plan.target.data_directory
+        if plan.target.kind is not NODE or plan.has_data or self._report.is_dry_run:
+            return
+        if directory != DATA_DIRECTORY:
+            plan.call(service.add_user, NODE.owner)
+            plan.call(storage.prepare_data, directory, NODE.owner)
 
     def _prepare_backups(self, plan: Plan) -> None:
         """Creates and marks only new directories. An earlier one without a marker is an unmounted volume."""
         settings = plan.target.settings
         for directory in filter(None, map(plan.new_directory, ("backup_directory", "backup_archive_store"))):
             name = settings.get("cluster_name") or Invitation.decode(settings["join"]).cluster_name
-            if warning := plan.call(storage.prepare_backups, directory, NODE.owner, name):
+            if warning := plan.call(storage.prepare_backups, directory, NODE.owner, plan.groups, name):
                 self._report.warn(plan.target, warning)
 
     def _switch(self, plan: Plan) -> None:

@@ -36,8 +36,11 @@ class Site(ExitStack):
         self.cells: list[Cell] = []
         self._problems: list[str] = []
 
-    def connect(self, targets: Sequence[Target], selected: Sequence[Target]) -> None:
-        """Inspects the machines. Raises RefusedError if one of the `selected` cannot be used."""
+    def connect(
+        self, targets: Sequence[Target], selected: Sequence[Target], *, takes_names: bool = True
+    ) -> None:
+        """Inspects the machines. Raises RefusedError if one of the `selected` cannot be used, with the names
+        of the others if the command `takes_names`."""
         cells: dict[int, list[Plan]] = {each.node.cell: [] for each in selected if each.node}
         for target in targets:
             if target not in selected and (target.node is None or target.node.cell not in cells):
@@ -46,7 +49,7 @@ class Site(ExitStack):
                 connection = Connection(target.destination)
                 self.callback(connection.close)
                 plan = Plan(target, connection)
-            except MachineError as error:
+            except (MachineError, ValueError) as error:
                 if target in selected:
                     self.object_to(target, str(error))
                 else:
@@ -59,7 +62,7 @@ class Site(ExitStack):
         every_cell = [each.node.cell for each in targets if each.node]
         self.cells = [Cell(plans, every_cell.count(cell)) for cell, plans in cells.items()]
         self._gateway_count = sum(each.kind is GATEWAY for each in targets)
-        if self._problems and self.plans:
+        if self._problems and self.plans and takes_names:
             names = " ".join(each.target.name for each in self.plans)
             self._problems.append(f"To leave out the machines above, name the others after DIR: {names}")
         for plan in self.plans:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import hashlib
 import shlex
-from collections.abc import Collection, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any
@@ -17,7 +17,8 @@ from kvraft.commands.apply.agent.checks import GATEWAY_TLS
 from kvraft.commands.apply.agent.files import ETC
 from kvraft.commands.apply.agent.service import UNITS
 from kvraft.commands.apply.wheels import Wheels
-from kvraft.commands.init.additions import Existing, read_toml, read_variables
+from kvraft.commands.init import variables
+from kvraft.commands.init.additions import Existing, read_toml
 from kvraft.commands.init.deployment import (
     BACKUP_KEY,
     HOOK_SECRET,
@@ -25,14 +26,18 @@ from kvraft.commands.init.deployment import (
     INITIAL_AUTH,
     NEW,
     POLICY,
+    STORAGE_KEYS,
     Node,
     destination_of,
 )
-from kvraft.commands.init.unit_storage import allow_storage
 from kvraft.tls import validation
 
+DATA_DIRECTORY = "/var/lib/kvraft"
+"""The usual one, which the unit creates and makes writable."""
+_STORAGE_DROP_IN = f"{UNITS}/kvraft.service.d/10-storage.conf"
 _PUSH = f"{ETC}/push"
 _NOT_FOR_PUSH = {"install.sh", "renew.sh", "kvraft-push.service", HOST}
+"""Earlier releases wrote the scripts."""
 _RELOADED_BY_PUSH = {"ca.pem", "client.pem", "client-key.pem", "token"}
 
 
@@ -58,11 +63,12 @@ PUSH = Kind(unit="kvraft-push.service", owner="kvraft-push", config="push.toml")
 class File:
     """A file that belongs on a machine."""
 
-    source: Path
+    source: Path | None
+    """None if it is generated for the machine."""
     stored: bytes | None
     """The contents of `source`."""
     wanted: bytes
-    """The same, except for an outdated unit or list of endpoints."""
+    """The same, except for an outdated unit or list of endpoints, and the encoding of variables."""
     owner: str
     mode: int
     needs_restart: bool
@@ -83,9 +89,12 @@ class Target:
     """Distinguishes it from the processes of all deployments."""
     files: dict[str, File]
     """By their path on the machine."""
+    config: dict[str, Any]
+    """The contents of its configuration file."""
+    config_text: str
+    """That file as it will be installed, whatever its encoding."""
     variables: dict[str, str]
-    settings: dict[str, Any]
-    """With a node's variables applied."""
+    """Those of its process. `Plan` adds the ones that only the machine has."""
     node: Node | None
     has_edited_unit: bool
 
@@ -93,12 +102,36 @@ class Target:
         return f"{self.name} ({self.destination})"
 
     def with_storage_in(self, directories: Collection[str]) -> Target:
-        """Returns one whose unit can write there, unless the operator has edited it."""
-        if self.has_edited_unit:
+        """Returns one whose node can write there, with a drop-in if its unit would prevent that."""
+        outside = [each for each in directories if not Path(each).is_relative_to(DATA_DIRECTORY)]
+        if (text := units.storage_drop_in(self.unit_text, outside)) is None:
             return self
-        path = f"{UNITS}/{self.kind.unit}"
-        wanted = allow_storage(self.files[path].wanted.decode(), directories).encode()
-        return replace(self, files=self.files | {path: replace(self.files[path], wanted=wanted)})
+        file = File(
+            source=None, stored=None, wanted=text.encode(), owner="root", mode=0o644, needs_restart=True
+        )
+        return replace(self, files=self.files | {_STORAGE_DROP_IN: file})
+
+    def check_node(self) -> None:
+        """Raises ValueError if a node's settings leave its health or its data out of reach."""
+        if not self.settings.get("local_socket"):
+            raise ValueError('set local_socket = "/run/kvraft/admin.sock", at which its health is checked')
+        if not self.data_directory.startswith("/"):
+            raise ValueError("data_dir must be an absolute path")
+
+    @property
+    def settings(self) -> dict[str, Any]:
+        """Its configuration, with a node's variables applied."""
+        return self.config | (variables.settings_in(self.variables) if self.kind is NODE else {})
+
+    @property
+    def config_path(self) -> str:
+        """That of its configuration file on the machine."""
+        return f"{_PUSH if self.kind is PUSH else ETC}/{self.kind.config}"
+
+    @property
+    def unit_text(self) -> str:
+        """The unit as it will be installed."""
+        return self.files[f"{UNITS}/{self.kind.unit}"].wanted.decode(errors="replace")
 
     @property
     def extras(self) -> list[str]:
@@ -110,15 +143,15 @@ class Target:
     def check_arguments(self) -> list[str]:
         """Those with which `kvraft` validates its configuration."""
         if self.kind is NODE:
-            return ["config", "check", "--config", f"{ETC}/{NODE.config}"]
+            return ["config", "check", "--config", self.config_path]
         if self.kind is PUSH:
-            return ["push", "check", "--config", f"{_PUSH}/{PUSH.config}"]
+            return ["push", "check", "--config", self.config_path]
         return ["gateway", *shlex.split(self.variables.get("FLAGS", "")), "--check"]
 
     @property
     def data_directory(self) -> str:
         """Of a node."""
-        return str(self.settings.get("data_dir", "/var/lib/kvraft"))
+        return str(self.settings.get("data_dir", DATA_DIRECTORY))
 
     @property
     def new_marker(self) -> Path:
@@ -150,25 +183,31 @@ class Reader:
                 f"the processes of {existing.directory} run from that directory, without systemd"
             )
         return [
-            *(self._target(NODE, each.directory, each.address.host, each) for each in existing.nodes),
+            *self.nodes(existing.nodes),
             *(self._target(GATEWAY, each.directory, each.address.host) for each in existing.gateways),
             *(self._target(PUSH, each.directory, each.address.host) for each in existing.push_workers),
         ]
 
+    def nodes(self, nodes: Sequence[Node]) -> list[Target]:
+        """Returns only these nodes."""
+        return [self._target(NODE, each.directory, each.address.host, each) for each in nodes]
+
     def _target(self, kind: Kind, directory: Path, host: str, node: Node | None = None) -> Target:
         name = directory.relative_to(self._existing.directory).as_posix()
-        settings = read_toml(directory / kind.config)
-        variables = read_variables(directory / kind.environment) if kind.environment else {}
-        if kind is NODE:
-            settings |= {key.removeprefix("KVRAFT_").lower(): value for key, value in variables.items()}
-        files = {path: self._file(kind, source) for path, source in _sources(kind, directory).items()}
-        unit = directory / kind.unit
+        config, sources = read_toml(directory / kind.config), _sources(kind, directory)
+        own: dict[str, str] = {}
+        for source in sources.values():
+            own |= variables.read(source) if _is_environment(kind, source) else {}
+        files = {path: self._file(kind, source) for path, source in sources.items()}
+        unit, storage = directory / kind.unit, directories_in(config | variables.settings_in(own))
         stored = text_files.read_bytes(unit, text_files.KEYS_BYTES_MAX) if unit.exists() else None
-        is_edited = units.is_edited(unit, self._wheels, settings)
-        if stored is not None and (is_edited or not self._wheels):
-            wanted = stored
+        is_edited = unit.exists() and units.is_edited(
+            kind.unit, text_files.read_settings(unit), self._wheels, storage
+        )
+        if self._wheels and not is_edited:
+            wanted = units.packaged(kind.unit, self._wheels[0]).encode()
         else:
-            wanted = units.generate(kind.unit, self._wheels[0], settings).encode() if self._wheels else b""
+            wanted = stored or b""
         files[f"{UNITS}/{kind.unit}"] = File(
             source=unit, stored=stored, wanted=wanted, owner="root", mode=0o644, needs_restart=True
         )
@@ -179,18 +218,24 @@ class Reader:
             destination=destination_of(directory, host, self._ssh_user),
             identity=f"{name} of deployment {self._deployment}",
             files=files,
-            variables=variables,
-            settings=settings,
+            config=config,
+            config_text=self._config_text(kind, directory / kind.config),
+            variables=own,
             node=node,
             has_edited_unit=is_edited,
         )
 
+    def _config_text(self, kind: Kind, source: Path) -> str:
+        text = text_files.read_settings(source)
+        return text if kind is NODE else endpoints.updated(text, self._existing.nodes, self._known_addresses)
+
     def _file(self, kind: Kind, source: Path) -> File:
         stored = wanted = text_files.read_bytes(source, text_files.KEYS_BYTES_MAX)
-        if kind is not NODE and source.name == kind.config:
-            text = text_files.read_settings(source)
-            if (new := endpoints.updated(text, self._existing.nodes, self._known_addresses)) != text:
-                wanted = new.encode()
+        if _is_environment(kind, source):  # systemd reads only UTF-8 without a byte order mark
+            wanted = text_files.read_settings(source).encode()
+        elif source.name == kind.config:
+            text = self._config_text(kind, source)
+            wanted = stored if text == text_files.read_settings(source) else text.encode()
         is_reloaded = {
             NODE: source.suffix == ".pem",
             GATEWAY: False,  # systemd gives it copies at its start
@@ -206,6 +251,16 @@ class Reader:
             mode=mode,
             needs_restart=not is_reloaded,
         )
+
+
+def directories_in(settings: Mapping[str, object]) -> list[str]:
+    """Returns those in which a node stores backups or media."""
+    return [path for key in STORAGE_KEYS if (path := str(settings.get(key))).startswith("/")]
+
+
+def _is_environment(kind: Kind, source: Path) -> bool:
+    """Returns whether systemd takes the variables of the process from this file."""
+    return kind is not PUSH and source.suffix == ".env"
 
 
 def _sources(kind: Kind, directory: Path) -> dict[str, Path]:

@@ -1,17 +1,16 @@
-"""Replaces an unedited systemd unit with that of the release that is being installed."""
+"""The systemd units: which ones `kvraft apply` may replace, and the drop-in for a node's storage."""
 
 from __future__ import annotations
 
 import hashlib
-import json
-from collections.abc import Mapping, Sequence
+import re
+import shlex
+from collections.abc import Collection, Sequence
 from importlib import resources
-from pathlib import Path
+from pathlib import PurePosixPath
 
-from kvraft.api import text_files
 from kvraft.commands import init
 from kvraft.commands.apply.wheels import Wheels
-from kvraft.commands.init.unit_storage import DISABLED, allow_storage, directories_in
 
 _RELEASED = {
     "4ed5a78d99ca1df9",  # kvraft.service of 0.4.0
@@ -25,45 +24,54 @@ _RELEASED = {
     "623c90ee4f9c0b83",  # 0.9.0
 }
 """The result of `_digest` for the units of earlier releases."""
-_WRITABLE = "ReadWritePaths="
-_PLACEHOLDERS = {
-    "/mnt/backups": ("backup_directory", "backup_archive_store"),
-    "/mnt/media": ("media_store",),
-}
-"""The paths in the node's unit of 0.8.0, which can write nowhere else, and the settings that replace them."""
+_WRITABLE, _DISABLED = "ReadWritePaths=", "# Disabled for the storage of backups or media: "
+"""They begin the lines that earlier releases adapted to a node's storage."""
+_USUAL_STORAGE = ("/mnt/backups", "/mnt/media")
+_PROTECTED_SYSTEM = ("/usr", "/etc", "/boot", "/efi")
+"""By `ProtectSystem=full`."""
 
 
-def generate(name: str, wheels: Wheels, settings: Mapping[str, object]) -> str:
-    """Returns the unit that `kvraft init` of these wheels would write. Raises ValueError."""
-    return _for_settings(_template(name, wheels), settings)
-
-
-def is_edited(file: Path, known: Sequence[Wheels], settings: Mapping[str, object]) -> bool:
-    """Returns whether the file is the unit of no release and of none of the `known` wheels, or has writable
-    paths that do not follow from the settings. Raises OSError, ValueError."""
-    if not file.exists():
-        return False
-    text, own = text_files.read_settings(file), (resources.files(init) / file.name).read_text("utf-8")
-    generated = {*_RELEASED, _digest(own), *(_digest(_template(file.name, each)) for each in known)}
-    placeholders = "".join(f"{_WRITABLE}-{each}\n" for each in _PLACEHOLDERS)
-    expected = (placeholders + _for_settings(own + placeholders, settings)).splitlines()
-    has_own_paths = any(each.startswith(_WRITABLE) and each not in expected for each in text.splitlines())
-    return has_own_paths or _digest(text) not in generated
-
-
-def _for_settings(text: str, settings: Mapping[str, object]) -> str:
-    for usual, keys in _PLACEHOLDERS.items():
-        if paths := [path for key in keys if (path := str(settings.get(key))).startswith("/")]:
-            quoted = " ".join(json.dumps(f"-{each}", ensure_ascii=False) for each in paths).replace("%", "%%")
-            text = text.replace(f"{_WRITABLE}-{usual}", f"{_WRITABLE}{quoted}")
-    return allow_storage(text, directories_in(settings))
-
-
-def _template(name: str, wheels: Wheels) -> str:
+def packaged(name: str, wheels: Wheels) -> str:
+    """Returns the unit that `kvraft init` of these wheels writes. Raises ValueError."""
     return wheels.text_of(f"kvraft/commands/init/{name}")
 
 
+def is_edited(name: str, text: str, known: Sequence[Wheels], storage: Collection[str]) -> bool:
+    """Returns whether a unit is that of no release and of none of the `known` wheels, or has other writable
+    paths than the node's `storage`. Raises ValueError."""
+    own = (resources.files(init) / name).read_text("utf-8")
+    generated = {*_RELEASED, _digest(own), *(_digest(packaged(name, each)) for each in known)}
+    writable = {each.removeprefix("-").replace("%%", "%") for each in listed(text, "ReadWritePaths")}
+    return _digest(text) not in generated or not writable <= {*_USUAL_STORAGE, *storage}
+
+
+def listed(unit: str, option: str) -> list[str]:
+    """Returns the words of all lines that set an option. Raises ValueError."""
+    return [word for line in re.findall(rf"(?m)^{option}=(.*)", unit) for word in shlex.split(line)]
+
+
+def storage_drop_in(unit: str, storage: Collection[str]) -> str | None:
+    """Returns a drop-in that lifts the unit's protection of the directories that contain the `storage`, or
+    None if it protects none of them.
+
+    systemd inspects each path in a unit before the start, and waits if it hangs. `ReadWritePaths` would have
+    to name the storage or one of its parents, and any of those can be the mount point.
+    """
+
+    def holds_storage(directory: str) -> bool:
+        return any(PurePosixPath(each).is_relative_to(directory.removeprefix("-")) for each in storage)
+
+    lines, read_only = [], listed(unit, "ReadOnlyPaths")
+    if listed(unit, "ProtectSystem") == ["full"] and any(map(holds_storage, _PROTECTED_SYSTEM)):
+        lines.append("ProtectSystem=no")
+    if any(map(holds_storage, read_only)):
+        lines.append("ReadOnlyPaths=")  # empties the list
+        lines += [f"ReadOnlyPaths={shlex.quote(each)}" for each in read_only if not holds_storage(each)]
+    heading = "# Written by `kvraft apply`, so that the node can write to its storage.\n[Service]\n"
+    return heading + "".join(f"{each}\n" for each in lines) if lines else None
+
+
 def _digest(unit: str) -> str:
-    """Ignores the differences that follow from a node's storage."""
-    lines = [each.removeprefix(DISABLED) for each in unit.splitlines() if not each.startswith(_WRITABLE)]
+    """Returns a digest that ignores the adaptations to a node's storage."""
+    lines = [each.removeprefix(_DISABLED) for each in unit.splitlines() if not each.startswith(_WRITABLE)]
     return hashlib.sha256("\n".join(lines).encode()).hexdigest()[:16]

@@ -1,16 +1,15 @@
 """`kvraft init --add`: a further cell, node, gateway or push worker.
 
 The directory is the only record of a deployment. A new process gets the settings of an existing one, so that
-an operator's edits carry over. Only `--update-env` changes an existing file.
+an operator's edits carry over. Of the existing files, only the endpoints of kvctl and the services change.
 """
 
 from __future__ import annotations
 
 import asyncio
 import re
-import shlex
 import shutil
-from collections.abc import Iterator, Sequence, Set
+from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import replace
 from itertools import count
@@ -22,7 +21,7 @@ from kvraft.api.addresses import parse_address
 from kvraft.api.invitation import Invitation
 from kvraft.api.shards import CELL_ID_MAX
 from kvraft.client import Client, Grant, KvraftError
-from kvraft.commands.init import env_files, files
+from kvraft.commands.init import env_files, files, variables
 from kvraft.commands.init.deployment import (
     BACKUP_KEY,
     ETC,
@@ -61,8 +60,13 @@ class Existing:
         self.gateways = [_read_gateway(each) for each in _find(directory, r"gateway\d*/gateway\.toml")]
         self._authorities = Authorities(directory)
         self._uses_systemd = self.nodes[0].uses_systemd
-        self.push_workers = [_read_push_worker(each) for each in _find(directory, r"push\d*/push\.toml")]
-        self.env_files = [directory / role / "env" for role in ("admin", "service")]
+        self.push_workers = [
+            _read_push_worker(each, uses_systemd=self._uses_systemd)
+            for each in _find(directory, r"push\d*/push\.toml")
+        ]
+        self.env_files = [
+            file for role in ("admin", "service") if (file := directory / role / "env").exists()
+        ]
         reserved = [each.metrics_port for each in self.push_workers]
         self._ports = Ports(
             uses_systemd=self._uses_systemd,
@@ -95,16 +99,26 @@ class Existing:
         if not (members := self._of_cell(cell)):
             raise ValueError(f"{self.directory} has no node of cell {cell}")
         (address,) = self._ports.for_nodes([host])
-        return asyncio.run(self._invite(self._node(0, address, cell), members))
+        self.nodes.append(asyncio.run(self._invite(self._node(0, address, cell), members)))
+        return self.nodes[-1]
 
-    def update_endpoints(self, added: Node) -> Iterator[str]:
-        """Lists cell 0's nodes in the env files, and drops the nodes that have no subdirectory any more.
-        Yields a report for each file."""
-        self.remember_addresses(known := {*self.known_addresses(), str(added.address)})
-        current = [str(each.address) for each in self.nodes]
-        wanted = [str(each.address) for each in (*self.nodes, added) if not each.cell]
+    def endpoint_updates(self) -> dict[Path, str]:
+        """Returns the new text of each file that must change for the env files to list cell 0's nodes."""
+        wanted, known = [str(each.address) for each in self._of_cell(0)], self.known_addresses()
+        return {
+            file: text
+            for env in self.env_files
+            for file, text in env_files.updates(env, wanted, known).items()
+        }
+
+    def outdated_env_files(self) -> list[str]:
+        """Returns a problem for each env file in which a line of the operator names a former node."""
+        former = self.known_addresses() - {str(each.address) for each in self.nodes}
+        updates, problems = self.endpoint_updates(), []
         for file in self.env_files:
-            yield env_files.update(file, current, wanted, known)
+            if numbers := env_files.lines_naming(updates.get(file) or text_files.read_settings(file), former):
+                problems.append(f"line {numbers[0]} of {file} names a former node; edit it by hand")
+        return problems
 
     def known_addresses(self) -> set[str]:
         """Returns the client addresses of all current and former nodes."""
@@ -116,9 +130,10 @@ class Existing:
             *(text_files.read_settings(record).split() if record.exists() else ()),
         }
 
-    def remember_addresses(self, addresses: Set[str]) -> None:
-        """Makes them `known_addresses` for good."""
-        record, text = self.directory / _NODE_ADDRESSES, "".join(f"{each}\n" for each in sorted(addresses))
+    def remember_addresses(self) -> None:
+        """Keeps the `known_addresses` known after their subdirectories are deleted."""
+        record = self.directory / _NODE_ADDRESSES
+        text = "".join(f"{each}\n" for each in sorted(self.known_addresses()))
         if not record.exists() or text_files.read_settings(record) != text:
             edit_file(record, text.encode())
 
@@ -280,23 +295,19 @@ def read_toml(file: Path) -> dict[str, Any]:
     return {key.lower(): value for key, value in table.items()}
 
 
-def read_variables(file: Path) -> dict[str, str]:
-    """Reads an environment file of systemd. Raises ValueError, OSError."""
-    variables = {}
-    with _reading(file):
-        for line in text_files.read_settings(file).splitlines():
-            name, sign, value = line.strip().partition("=")
-            if sign and not name.startswith(("#", ";")):
-                variables[name.strip()] = " ".join(shlex.split(value, comments=True))
-    return variables
+def effective_settings(directory: Path) -> dict[str, Any]:
+    """Returns the settings of a node's directory, with its variables applied. Raises ValueError, OSError."""
+    settings = read_toml(directory / "kvraft.toml")
+    for file in filter(Path.exists, (directory / "node.env", directory / "media.env")):
+        overrides = variables.settings_in(variables.read(file))
+        overrides.pop("initial_members", None)  # the restore of 0.9.0 also wrote the list to kvraft.toml
+        settings |= overrides
+    return settings
 
 
 def _read_node(file: Path) -> Node:
-    settings, variables = read_toml(file), file.with_name("node.env")
+    settings = effective_settings(file.parent)
     with _reading(file):
-        for name, value in read_variables(variables).items() if variables.exists() else ():
-            if name != "KVRAFT_INITIAL_MEMBERS":  # a restore writes the same list to both files
-                settings[name.removeprefix("KVRAFT_").lower()] = value
         if "join" in settings:
             invitation = Invitation.decode(str(settings["join"]))
             node_id, address = invitation.node_id, invitation.client_address
@@ -309,7 +320,7 @@ def _read_node(file: Path) -> Node:
             directory=file.parent,
             address=Address.parse(str(address)),
             metrics_port=_port(settings.get("ops_address")),
-            uses_systemd=variables.exists(),
+            uses_systemd=file.with_name("node.env").exists(),
             id=node_id,
             cell=int(settings.get("cell", 0)),
         )
@@ -329,8 +340,8 @@ def _read_gateway(file: Path) -> Gateway:
         )
 
 
-def _read_push_worker(file: Path) -> PushWorker:
-    """Its host is empty or a wildcard, unless it serves metrics at an IP address."""
+def _read_push_worker(file: Path, *, uses_systemd: bool) -> PushWorker:
+    """Reads a worker. Its host is empty or a wildcard, unless it serves metrics at an IP address."""
     address = read_toml(file).get("metrics_address")
     with _reading(file):
         host, port = ("", 0) if address is None else parse_address(address)
@@ -338,7 +349,7 @@ def _read_push_worker(file: Path) -> PushWorker:
         directory=file.parent,
         address=Address(host, 0),
         metrics_port=port,
-        uses_systemd=file.with_name("install.sh").exists(),
+        uses_systemd=uses_systemd,
     )
 
 

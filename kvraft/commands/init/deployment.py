@@ -20,6 +20,8 @@ INITIAL_AUTH = "initial-auth.json"
 NEW = "new"
 """The file that lets a node start without data and without a leader. Its first start removes it."""
 POLICY = "policy.toml"
+STORAGE_KEYS = ("backup_directory", "backup_archive_store", "media_store")
+"""The settings that name a node's stores."""
 WHEELS = "wheels"
 """The subdirectory with the software that `kvraft apply` installs."""
 ETC = Path("/etc/kvraft")

@@ -1,4 +1,4 @@
-"""Edits `KVRAFT_ENDPOINTS` in a shell file that an operator may have changed."""
+"""The endpoints of kvctl and the services: each `env` sources the generated file `endpoints` beside it."""
 
 from __future__ import annotations
 
@@ -8,48 +8,35 @@ from collections.abc import Collection, Sequence
 from pathlib import Path
 
 from kvraft.api import text_files
-from kvraft.commands.init import shell_file
-from kvraft.tls.authority import edit_file
 
-_LITERAL = re.compile(r"""'[^']*'|"[^"$`\\]*"|[\w.:,/\[\]%-]*""")
-
-
-def update(file: Path, current: Collection[str], wanted: Sequence[str], former: Collection[str]) -> str:
-    """Writes the result of `edited`, and returns its report. Raises ValueError, OSError."""
-    text, report = edited(file, current, wanted, former)
-    if text is not None:
-        edit_file(file, text.encode())
-    return report
+ENDPOINTS = "endpoints"
+_EXPORT = "export KVRAFT_ENDPOINTS="
 
 
-def edited(
-    file: Path, current: Collection[str], wanted: Sequence[str], former: Collection[str]
-) -> tuple[str | None, str]:
-    """Adds the `wanted` addresses and drops the `former` ones, if the file lists one of the `current` nodes.
-    Other entries, such as a load balancer, stay. Returns the new text, if it differs, and a report. Raises
-    ValueError, OSError."""
-    text, known = text_files.read_settings(file) if file.exists() else "", {*current, *former}
-    unedited = _unedited_lines(text, known)
-    skipped = f"Skipped {file}.{unedited}" if unedited else f"Skipped {file}: it lists no known node."
-    found = _own_assignments(text, known)
-    is_plain = all(each.is_whole and _LITERAL.fullmatch(each.value) for each in found)
-    if not is_plain or len({each.value for each in found}) != 1:
-        if found and _names_any(text, current):
-            raise ValueError(f"{file} does not set KVRAFT_ENDPOINTS once and to plain text; edit it by hand")
-        return None, skipped
-    listed = {address_of(each): each for each in text_files.split_list(found[0].value.strip("'\""))}
-    nodes, dropped = set(map(address_of, current)), set(map(address_of, former))
-    if nodes.isdisjoint(listed):
-        return None, skipped
-    nodes |= set(map(address_of, wanted))
-    kept = {address: each for address, each in listed.items() if address in nodes or address not in dropped}
-    endpoints = ",".join([*kept.values(), *(each for each in wanted if address_of(each) not in kept)])
-    for each in reversed(found):
-        text = text[: each.start] + shlex.quote(endpoints) + text[each.start + len(each.value) :]
-    others = ", ".join(each for address, each in kept.items() if address not in nodes)
-    advice = f" It still lists {others}; delete any that is a former node." if others else ""
-    report = f"Updated {file}.{advice}{_unedited_lines(text.replace(endpoints, ''), known)}"
-    return None if endpoints == ",".join(listed.values()) else text, report
+def endpoints_text(addresses: Sequence[str]) -> str:
+    """Returns the contents of the generated file."""
+    export = _EXPORT + shlex.quote(",".join(addresses))
+    return f"# kvraft rewrites this file. To use other endpoints, set them at the end of `env`.\n{export}\n"
+
+
+def source_line(directory: Path) -> str:
+    """Returns the first line of the `env` file in this absolute directory."""
+    return f". {shlex.quote(str(directory / ENDPOINTS))}\n"
+
+
+def updates(env: Path, wanted: Sequence[str], known: Collection[str]) -> dict[Path, str]:
+    """Returns the new text of each file that must change for `env` to list the `wanted` addresses.
+
+    An `env` of an earlier release begins with the list itself. That line is replaced if it has only `known`
+    nodes. Any other line is the operator's. Raises OSError.
+    """
+    generated, text = env.with_name(ENDPOINTS), endpoints_text(wanted)
+    is_current = generated.exists() and text_files.read_settings(generated) == text
+    changes = {} if is_current else {generated: text}
+    first, _, rest = text_files.read_settings(env).partition("\n")
+    if first.startswith(_EXPORT) and set(first.removeprefix(_EXPORT).strip("'").split(",")) <= set(known):
+        changes[env] = source_line(env.parent) + rest
+    return changes
 
 
 def lines_naming(text: str, nodes: Collection[str]) -> list[int]:
@@ -57,30 +44,10 @@ def lines_naming(text: str, nodes: Collection[str]) -> list[int]:
     return [
         number
         for number, line in enumerate(text.split("\n"), 1)
-        if not line.lstrip().startswith("#") and _names_any(line, nodes)
+        if not line.lstrip().startswith("#") and any(_names(line, each) for each in nodes)
     ]
 
 
-def _unedited_lines(text: str, nodes: Collection[str]) -> str:
-    """Returns a warning for each line that names a node, because the shell may take its list from there."""
-    return "".join(
-        f" Line {number} names a node and was not edited; check it." for number in lines_naming(text, nodes)
-    )
-
-
-def _names_any(text: str, nodes: Collection[str]) -> bool:
-    """An address does not count as the end of a longer host name, or the start of a longer port."""
-    text = re.sub(r"\$\{\w+:?-", " ", text)  # the hyphen before a default value
-    return any(re.search(rf"(?<![\w.-]){re.escape(each)}(?!\d)", text) for each in nodes)
-
-
-def _own_assignments(text: str, nodes: Collection[str]) -> list[shell_file.Assignment]:
-    """Returns the assignments that are most certain to run. Of several, only those that name a node count."""
-    found = shell_file.assignments(text, "KVRAFT_ENDPOINTS")
-    surest = [each for each in found if each.reach == min(other.reach for other in found)]
-    return [each for each in surest if len(surest) == 1 or _names_any(each.value, nodes)]
-
-
-def address_of(endpoint: str) -> str:
-    """Returns the form in which endpoints are compared."""
-    return endpoint.removeprefix("https://").removesuffix("/").lower()
+def _names(line: str, address: str) -> bool:
+    """Returns whether the line has the address, other than as part of a longer host name or port."""
+    return re.search(rf"(?<![\w.])(?<!\w-){re.escape(address)}(?!\d)", line) is not None

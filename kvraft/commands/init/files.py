@@ -13,6 +13,7 @@ from pathlib import Path
 import tomlkit
 
 from kvraft.api import text_files
+from kvraft.commands.init import env_files
 from kvraft.commands.init.deployment import (
     BACKUP_KEY,
     ETC,
@@ -29,7 +30,6 @@ from kvraft.commands.init.deployment import (
     is_one_machine,
 )
 from kvraft.commands.init.secrets import Secrets
-from kvraft.commands.init.unit_storage import allow_storage, directories_in
 from kvraft.config.reader import environment_variable
 from kvraft.push.keys import create_p256
 from kvraft.tls.authority import NODE_FILES, Authorities
@@ -95,13 +95,14 @@ def write(deployment: Deployment, secrets: Secrets) -> None:
             tls, token_file = authorities.certify_caller(role), directory / role / "token"
             _write(token_file, token)
             variables = {
-                "endpoints": endpoints,
                 "ca_file": tls.ca_file,
                 "cert_file": tls.cert_file,
                 "key_file": tls.key_file,
                 "token_file": token_file,
             }
-            _write(directory / role / "env", _environment(variables, "export "))
+            exports = _environment(variables, "export ")
+            _write(directory / role / "env", env_files.source_line(directory / role) + exports)
+            _write(directory / role / env_files.ENDPOINTS, env_files.endpoints_text(endpoints.split(",")))
         if secrets.signing_key is not None:
             _write(directory / "service" / "issuer-key.pem", secrets.signing_key)
         if not deployment.uses_systemd:
@@ -166,7 +167,7 @@ def write_node(
     if installed:
         _write(directory / NEW, "")
         _write(directory / "node.env", _environment(own))
-        _copy_installer(directory, "kvraft.service", settings)
+        _copy_unit(directory, "kvraft.service")
 
 
 def write_gateway(
@@ -199,7 +200,7 @@ def write_gateway(
     if installed:
         _write(directory / "gateway.env", f"FLAGS=--config {ETC}/gateway.toml\n")
         _write(directory / HOST, f"{gateway.address.host}\n")
-        _copy_installer(directory, "kvraft-gateway.service", {})
+        _copy_unit(directory, "kvraft-gateway.service")
 
 
 def write_push_worker(
@@ -221,7 +222,7 @@ def write_push_worker(
         create_p256(directory / "vapid.pem")
     else:
         text = text_files.read_settings(model / "push.toml")
-        own = ("push.toml", "install.sh", "kvraft-push.service", HOST, *_PUSH_CREDENTIALS.values())
+        own = ("push.toml", "kvraft-push.service", HOST, *_PUSH_CREDENTIALS.values())
         shutil.copytree(model, directory, ignore=shutil.ignore_patterns(*own), dirs_exist_ok=True)
     settings = tomlkit.parse(text)
     settings.update(_PUSH_CREDENTIALS, endpoints=endpoints, metrics_address=worker.metrics.listen_http)
@@ -231,7 +232,7 @@ def write_push_worker(
     _write(directory / "push.toml", tomlkit.dumps(settings))
     if worker.uses_systemd:
         _write(directory / HOST, f"{worker.address.host}\n")
-        _copy_installer(directory, "kvraft-push.service", {})
+        _copy_unit(directory, "kvraft-push.service")
 
 
 def write_token(worker: PushWorker, token: str) -> None:
@@ -239,18 +240,8 @@ def write_token(worker: PushWorker, token: str) -> None:
     _write(worker.directory / _PUSH_CREDENTIALS["token_file"], token)
 
 
-def _copy_installer(directory: Path, unit: str, settings: Mapping[str, object]) -> None:
-    packaged = resources.files(__package__)
-    _write(directory / unit, allow_storage((packaged / unit).read_text("utf-8"), directories_in(settings)))
-    _write(directory / "install.sh", (packaged / "install.sh").read_text("utf-8"), 0o700)
-    write_renewal_script(directory)
-
-
-def write_renewal_script(directory: Path) -> Path:
-    """Returns the path of renew.sh, which directories of earlier releases lack. Raises OSError."""
-    with suppress(FileExistsError):
-        _write(directory / "renew.sh", (resources.files(__package__) / "renew.sh").read_bytes(), 0o700)
-    return directory / "renew.sh"
+def _copy_unit(directory: Path, unit: str) -> None:
+    _write(directory / unit, (resources.files(__package__) / unit).read_text("utf-8"))
 
 
 def _toml(settings: Mapping[str, object]) -> str:
@@ -269,6 +260,6 @@ def _environment(settings: Mapping[str, object], prefix: str = "") -> str:
     )
 
 
-def _write(path: Path, data: str | bytes, mode: int = 0o600) -> None:
-    path.touch(mode, exist_ok=False)
+def _write(path: Path, data: str | bytes) -> None:
+    path.touch(0o600, exist_ok=False)
     path.write_bytes(data.encode() if isinstance(data, str) else data)

@@ -11,6 +11,7 @@ from kvraft.commands.init.deployment import (
     BACKUP_KEY,
     HOST,
     POLICY,
+    STORAGE_KEYS,
     WHEELS,
     Deployment,
     Gateway,
@@ -50,7 +51,7 @@ class Instructions:
         commands = f"cell add {cell} {peers} --timeout 60", "shard plan -f plan.json", "shard apply plan.json"
         return _text(summary, self._steps(nodes, *commands))
 
-    def for_node(self, node: Node, *, updated_env: bool = False) -> str:
+    def for_node(self, node: Node) -> str:
         """Returns the text for a new member."""
         summary = [
             f"Added node {node.id} to cell {node.cell}, and created {self._path(node.directory)}.",
@@ -63,8 +64,7 @@ class Instructions:
         if not node.cell and node.uses_systemd:
             summary.append("Then add it to the endpoints of your own services.")
         elif not node.cell:
-            rest = "any other env files" if updated_env else "the env files"
-            summary.append(f"Then add it to the endpoints of your services and gateways, and in {rest}.")
+            summary.append("Then add it to the endpoints of your services and gateways.")
         check = f"member list --endpoints {shlex.quote(str(node.address))} --timeout 60"
         return _text(summary, self._steps([node], check))
 
@@ -105,14 +105,15 @@ class Instructions:
             healthy = [each for each in nodes if each.cell == min(set(cells) - {cell})]
             commands.append(f"cell rejoin {cell} --endpoints {shlex.quote(endpoints_of(healthy))}")
         else:
-            summary.append(
-                f"All tokens were revoked. Give your back end the new {self._shown / 'service/token'}."
-            )
+            summary += [
+                f"All tokens were revoked. Give your back end the new {self._shown / 'service/token'}.",
+                "The earlier data needs the earlier tokens, which stay in token.replaced-TIME.",
+            ]
             if any(self._shown.glob("push*/push.toml")):
                 summary.append(f"Each push worker needs a new one from `kvctl token add {PUSH_PRINCIPAL}`.")
             commands += _joining(nodes, is_backup=is_backup)
             commands += ["media adopt"] if "media_store" in settings_of(nodes[0]) else []
-        start = ["The nodes are starting. Now run:"] if nodes[0].uses_systemd else self._start(restored)
+        start = ["The nodes have started. Now run:"] if nodes[0].uses_systemd else self._start(restored)
         return _text(summary, [*start, *self._kvctl(*(f"{each} --timeout 60" for each in commands))])
 
     def for_new_site(self, nodes: Sequence[Node], gateways: Sequence[Gateway]) -> str:
@@ -126,9 +127,9 @@ class Instructions:
             "`kvctl media adopt`.",
         ]
         if gateways:
-            _heading, *alternatives = self._start(gateways)
-            summary += alternatives
-        start = ["The nodes are starting. Now run:"] if nodes[0].uses_systemd else self._start(nodes)
+            _heading, command, *_ = self._start(gateways)
+            summary.append(command)
+        start = ["The nodes have started. Now run:"] if nodes[0].uses_systemd else self._start(nodes)
         commands = (f"{each} --timeout 60" for each in (*_joining(nodes, is_backup=False), "check"))
         return _text(summary, [*start, *self._kvctl(*commands)])
 
@@ -172,7 +173,7 @@ class Instructions:
         """Yields how to start `processes`, and then to run kvctl's `commands`."""
         yield from self._start(processes)
         if processes[0].uses_systemd:
-            yield "In either case, then run:"
+            yield "Then run:"
         yield from self._kvctl(*commands)
 
     def _start(self, processes: Sequence[Process]) -> Iterator[str]:
@@ -182,8 +183,6 @@ class Instructions:
         if processes[0].uses_systemd:
             yield "To install it on the machines over SSH, run:"
             yield f"  {self._apply()}"
-            yield "Or, if you install kvraft in /opt/kvraft on each machine yourself, run:"
-            yield from (f"  {path(each, 'install.sh')} root@{each.address.host}" for each in processes)
             return
         hosts = [each.address for each in processes if isinstance(each, Node)] or [processes[0].address]
         yield f"Start each process{'' if is_one_machine(hosts) else ' on its host, from the same path'}:"
@@ -242,7 +241,7 @@ def _node_warnings(nodes: Sequence[Node]) -> Iterator[str]:
 def _prerequisites(node: Node) -> Iterator[str]:
     """Yields what the settings of an added node require of its machine."""
     settings = settings_of(node)
-    for key in ("backup_directory", "backup_archive_store", "media_store"):
+    for key in STORAGE_KEYS:
         if (location := str(settings.get(key, ""))).startswith("s3://"):
             yield f"Provide the credentials for {location} ({key}) as on the other nodes."
         elif location and not node.address.is_loopback:

@@ -31,7 +31,11 @@ def init(cluster: Deployment, *words: str) -> str:
 
 def source(path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     for line in path.read_text().splitlines():
-        monkeypatch.setenv(*shlex.split(line)[1].split("=", 1))
+        match shlex.split(line, comments=True):
+            case [".", other]:
+                source(Path(other), monkeypatch)
+            case ["export", assignment]:
+                monkeypatch.setenv(*assignment.split("=", 1))
 
 
 def test_a_deployment_serves_a_back_end_and_is_backed_up(
@@ -90,9 +94,9 @@ def test_a_node_a_cell_and_a_gateway_are_added(tmp_path: Path, monkeypatch: pyte
         (cluster.directory / "node2").mkdir()
         refused = CliRunner().invoke(main, ["init", str(cluster.directory), "--add=node", second])
         assert (refused.exit_code, len(admin.cluster.status().members)) == (2, 1), refused.output
-        follow("--add=node", second, "--update-env")
+        follow("--add=node", second)
         until(lambda: voters() == [1, 3], "the new member votes")
-        assert f"KVRAFT_ENDPOINTS={first},{second}\n" in (cluster.directory / "admin/env").read_text()
+        assert f"KVRAFT_ENDPOINTS={first},{second}\n" in (cluster.directory / "admin/endpoints").read_text()
 
         follow("--add=cell", of_cell)
         follow("--add=gateway", gateway)

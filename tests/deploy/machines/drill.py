@@ -26,7 +26,7 @@ Imitated:  machines (namespaces on one kernel and one clock, with overlays as ro
            version, other machines get a copy of its virtual environment. The last release runs interpreted,
            on today's dependencies.
 Missing:   cgroup controllers, udev, NFS, S3, a firewall, SELinux, push providers and other distributions."""
-SECOND_FILES = ("test_upgrades.py", "test_scaling.py")
+SECOND_FILES = ("test_upgrades.py", "test_scaling.py", "test_own_setups.py")
 """They take about as long as the others do after the first test."""
 LAST_FILE = "test_whole_pages.py"
 

@@ -10,19 +10,26 @@ from tests.deploy.machines.machine import PATIENCE_S
 from tests.deploy.machines.manual import UPGRADES
 from tests.deploy.machines.prepare import LAST_RELEASE, RELEASED_GUIDE
 
+LAST_DIST = f"dist-{LAST_RELEASE}"
+
+
+def install_last_release(deployment: Deployment, *gateways: str) -> None:
+    """Boots the machines, and installs it on the workstation."""
+    deployment.add_workstation()
+    deployment.hand_over(RELEASE / "dist", LAST_DIST)
+    deployment.add_nodes(*NODES)
+    deployment.add_machines(*gateways)
+    own_environment = {"venv venv": "venv released", "venv/bin": "released/bin", "dist/": f"{LAST_DIST}/"}
+    deployment.operator.follow(RELEASED_GUIDE, "Installation", own_environment)
+
 
 def deploy_last_release(deployment: Deployment) -> None:
     """It has two gateways, because the restart of a single one cannot be rolling. On two nodes, a link leads
     the storage into a directory that the unit would make read-only."""
     deployment.mount_points = {NODES[0]: "/usr/nas", NODES[1]: "/var/lib/nas"}
-    deployment.add_workstation()
-    deployment.hand_over(RELEASE / "dist", dist := f"dist-{LAST_RELEASE}")
-    deployment.add_nodes(*NODES)
-    deployment.add_machines(*GATEWAYS)
+    install_last_release(deployment, *GATEWAYS)
     operator = deployment.operator
-    own_environment = {"venv venv": "venv released", "venv/bin": "released/bin", "dist/": f"{dist}/"}
-    operator.follow(RELEASED_GUIDE, "Installation", own_environment)
-    operator.follow(RELEASED_GUIDE, "Three machines", {"--wheels dist": f"--wheels {dist}"})
+    operator.follow(RELEASED_GUIDE, "Three machines", {"--wheels dist": f"--wheels {LAST_DIST}"})
     operator.type(f"kvraft init chat --add gateway {SECOND_GATEWAY}")
     operator.type(f"echo {GATEWAY} > chat/gateway/host")
     operator.type("kvraft apply chat")
@@ -35,7 +42,11 @@ def running_versions(deployment: Deployment) -> set[str]:
         pid=$(systemctl show --value --property=MainPID 'kvraft*.service')
         $(cut -z -d '' -f 1 /proc/$pid/cmdline | head -z -n 1 | tr -d '\\0') -m kvraft --version
     """
-    return {deployment.machines[each].console(script).split()[1] for each in (*NODES, *GATEWAYS)}
+    return {
+        deployment.machines[each].console(script).split()[1]
+        for each in (*NODES, *GATEWAYS)
+        if each in deployment.machines
+    }
 
 
 def test_an_upgrade_and_a_rollback_lose_nothing_and_pause_briefly(empty: Deployment) -> None:

@@ -3,12 +3,9 @@
 from __future__ import annotations
 
 import asyncio
-import os
-import subprocess
 import threading
 from dataclasses import replace
 from datetime import timedelta
-from importlib import resources
 from types import SimpleNamespace
 from unittest.mock import AsyncMock
 
@@ -193,19 +190,6 @@ def test_a_store_that_hangs_during_a_base_does_not_hold_the_snapshot(monkeypatch
     finally:
         released.set()
         threads.close()
-
-
-def test_a_restore_replaces_only_the_nodes_own_files(tmp_path):
-    own, others = ["CELL", "REMOVED", "log/old", "state/old"], ["backups/base", "files/photo", "media/photo"]
-    restored = ["FORMAT", "log/new", "state/new"]
-    for name in ("FORMAT", *own, *others, *(f"restored/{each}" for each in restored)):
-        (tmp_path / name).parent.mkdir(parents=True, exist_ok=True)
-        (tmp_path / name).touch()
-    script = (resources.files("kvraft.commands.init") / "restore.sh").read_bytes()
-    variables = os.environ | {"data": str(tmp_path)}
-    subprocess.run(["sh", "-s", "swap", "replaced-1"], input=script, env=variables, check=True)
-    found = {str(each.relative_to(tmp_path)) for each in tmp_path.rglob("*") if each.is_file()}
-    assert found == {*restored, *others, *(f"replaced-1/{each}" for each in ("FORMAT", *own))}
 
 
 def test_a_log_file_that_lacks_a_whole_frame_or_was_renamed_is_refused():

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-import os
 import re
 import shlex
 import shutil
@@ -18,7 +17,8 @@ from types import SimpleNamespace
 import pytest
 from click.testing import CliRunner, Result
 
-from kvraft.commands.init import additions, files, new_site, restoring
+from kvraft.commands.apply import restoring
+from kvraft.commands.init import additions, files, new_site, variables
 from kvraft.commands.main import main
 from kvraft.config.settings import load_config
 from kvraft.local import issuer
@@ -28,7 +28,6 @@ from kvraft.push import keys
 from kvraft.server import initial_auth
 from kvraft.tls.authority import hosts_of
 from kvraft.tls.private_keys import new_key
-from tests.docs.systemd_hosts import Hosts
 from tests.support.settings import push_config
 
 LOCAL = ("localhost",) * 3
@@ -57,161 +56,59 @@ def after_loss(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     return directory
 
 
-def test_update_env_keeps_a_link_and_its_mode(after_loss: Path, tmp_path: Path) -> None:
+OLD, NEW = "localhost:7001,localhost:7003,localhost:7005", "localhost:7003,localhost:7005,localhost:7101"
+
+
+def endpoints_in(file: Path) -> str:
+    return subprocess.check_output(
+        ["sh", "-c", '. "$0" && echo "$KVRAFT_ENDPOINTS"', file], text=True
+    ).strip()
+
+
+@pytest.mark.parametrize("flags", [[], ["--update-env"]])
+def test_an_added_node_changes_only_the_generated_endpoints(after_loss: Path, flags: list[str]) -> None:
+    before = contents(after_loss)
+    assert init(after_loss, "--add=node", "localhost:7101", *flags).exit_code == 0
+    assert {path.name for path, _ in before.items() - contents(after_loss).items()} == {"endpoints"}
+    assert [endpoints_in(each) for each in after_loss.glob("*/env")] == [NEW, NEW]
+
+
+def test_an_env_file_of_0_9_0_keeps_its_link_its_mode_and_its_other_lines(
+    after_loss: Path, tmp_path: Path
+) -> None:
+    (after_loss / "service/endpoints").unlink()
     link = after_loss / "service/env"
     link.symlink_to(target := link.rename(tmp_path / "env"))
+    target.write_text(f"export KVRAFT_ENDPOINTS={OLD}\nOTHER=kept\n")
     target.chmod(0o640)
-    assert init(after_loss, "--add=node", "localhost:7101", "--update-env").exit_code == 0
-    assert "localhost:7101" in target.read_text()
-    assert (link.is_symlink(), stat.S_IMODE(target.stat().st_mode)) == (True, 0o640)
-
-
-def test_adding_a_node_changes_no_existing_file_by_default(after_loss: Path) -> None:
-    before = contents(after_loss)
     assert init(after_loss, "--add=node", "localhost:7101").exit_code == 0
-    assert before.items() <= contents(after_loss).items()
+    assert endpoints_in(link) == NEW
+    assert target.read_text().endswith("\nOTHER=kept\n")
+    assert stat.S_IMODE(target.stat().st_mode) == 0o640
 
 
-def test_failed_update_env_is_an_error_after_the_instructions(after_loss: Path) -> None:
-    (after_loss / "service/env.new").mkdir()
-    result = init(after_loss, "--add=node", "localhost:7101", "--update-env")
+@pytest.mark.parametrize(
+    ("text", "is_outdated"),
+    [
+        ("export KVRAFT_ENDPOINTS=lb.test:7001\n", False),
+        ("export KVRAFT_ENDPOINTS=lb-localhost:7001,localhost:7003\n# localhost:7001\n", False),
+        ("export KVRAFT_ENDPOINTS=lb.test:7001,localhost:7001\n", True),
+        (': "${KVRAFT_ENDPOINTS:-localhost:7001}"\n', True),
+    ],
+)
+def test_the_endpoints_of_an_operator_stay(after_loss: Path, text: str, is_outdated: bool) -> None:
+    (file := after_loss / "service/env").write_text(text)
+    result = init(after_loss, "--add=node", "localhost:7101")
+    assert (result.exit_code, file.read_text()) == (0, text)
+    assert (f"line 1 of {file} names a former node" in result.stderr) == is_outdated
+
+
+def test_endpoints_that_cannot_be_written_are_an_error_after_the_instructions(after_loss: Path) -> None:
+    (after_loss / "service/endpoints.new").mkdir()
+    result = init(after_loss, "--add=node", "localhost:7101")
     assert result.exit_code == 1
     assert "Added node 4" in result.stdout
-    assert f"Updated {after_loss}/admin/env" in result.stdout
-    assert "service/env cannot be written" in result.stderr
-
-
-@pytest.mark.parametrize("service", ["generated", "incomplete", "load balancer", "deleted"])
-def test_update_env_replaces_the_generated_endpoints(after_loss: Path, service: str) -> None:
-    old, new = "localhost:7001,localhost:7003,localhost:7005", "localhost:7003,localhost:7005,localhost:7101"
-    directory = after_loss
-    file = directory / "service/env"
-    if service == "load balancer":
-        file.write_text(file.read_text().replace(old, "localhost:7200"))
-    elif service == "deleted":
-        file.unlink()
-    expected = {path: path.read_text().replace(old, new) for path in directory.glob("*/env")}
-    if service == "incomplete":  # a node was added without the flag
-        file.write_text(file.read_text().replace(",localhost:7005", ""))
-    result = init(directory, "--add=node", "localhost:7101", "--update-env")
-    assert result.exit_code == 0, result.output
-    assert {path: path.read_text() for path in directory.glob("*/env")} == expected
-    assert new in expected[directory / "admin/env"]
-    assert f"{'Updated' if service in ('generated', 'incomplete') else 'Skipped'} {file}" in result.output
-
-
-@pytest.mark.parametrize(
-    ("line", "expected"),
-    [
-        ('export KVRAFT_ENDPOINTS="{1}, {2},\n  {3}"', "{2},{3},{4}"),
-        ("KVRAFT_ENDPOINTS='https://{2}/, {1}' # comment", "https://{2}/,{3},{4}"),
-        (
-            "# export KVRAFT_ENDPOINTS={1}\n  export KVRAFT_ENDPOINTS=lb.test:7001,{1},{2};",
-            "lb.test:7001,{2},{3},{4}",
-        ),
-        ('export KVRAFT_ENDPOINTS="$BALANCER,{2}"', None),
-        ("export KVRAFT_ENDPOINTS={2}, {3}", None),
-        ("export KVRAFT_ENDPOINTS='{2}',{3}", None),
-        ("export KVRAFT_ENDPOINTS={2}\nexport KVRAFT_ENDPOINTS={3}", None),
-        ("KVRAFT_ENDPOINTS={2}, {3}", None),
-        ("export KVRAFT_ENDPOINTS={2},{3}\nexport KVRAFT_ENDPOINTS={1}", None),
-        ('export KVRAFT_ENDPOINTS={2},{3}\nexport KVRAFT_ENDPOINTS="lb.test:7001,\n {2}"', None),
-        ('export KVRAFT_ENDPOINTS={2},{3}\nexport KVRAFT_ENDPOINTS="$KVRAFT_ENDPOINTS,{1}"', None),
-        ("export KVRAFT_ENDPOINTS={2},{3}\nKVRAFT_ENDPOINTS+=,{1}", None),
-        ("export KVRAFT_ENDPOINTS={2}\nall() {{\n export KVRAFT_ENDPOINTS={2},{3}\n}}\nall", None),
-    ],
-)
-def test_update_env_writes_a_right_file_or_refuses(after_loss: Path, line: str, expected: str | None) -> None:
-    nodes = ["", *(f"localhost:{port}" for port in (7001, 7003, 7005, 7101))]
-    (file := after_loss / "service/env").write_text(text := f"{line.format(*nodes)}\nOTHER=kept\n")
-    result = init(after_loss, "--add=node", nodes[4], "--update-env")
-    if expected is None:
-        assert (result.exit_code, f"{file} does not set" in result.stderr, file.read_text()) == (
-            1,
-            True,
-            text,
-        )
-        return
-    script = '. "$0" && echo "$KVRAFT_ENDPOINTS $OTHER"'
-    assert (
-        subprocess.check_output(["sh", "-c", script, file], text=True) == f"{expected.format(*nodes)} kept\n"
-    )
-    assert ("still lists lb.test:7001" in result.stdout) == ("lb.test" in line)
-
-
-@pytest.mark.parametrize(
-    "text",
-    [
-        "export KVRAFT_ENDPOINTS={nodes}\nalias second='KVRAFT_ENDPOINTS=localhost:7003 kvctl'",
-        "alias second='export KVRAFT_ENDPOINTS=localhost:7003'\nexport KVRAFT_ENDPOINTS={nodes}",
-        "export KVRAFT_ENDPOINTS={nodes}\nsecond() {{\n  export KVRAFT_ENDPOINTS=localhost:7003\n}}",
-        "export KVRAFT_ENDPOINTS={nodes}\nKVRAFT_ENDPOINTS=localhost:7003 kvctl health",
-        'export KVRAFT_ENDPOINTS={nodes}\necho "using KVRAFT_ENDPOINTS=$KVRAFT_ENDPOINTS"',
-        'export KVRAFT_ENDPOINTS={nodes}\nexport KVRAFT_ENDPOINTS="$KVRAFT_ENDPOINTS,lb.test:7001"',
-        "export KVRAFT_ENDPOINTS={nodes} KVRAFT_TIMEOUT=30",
-        "export KVRAFT_ENDPOINTS={nodes} no_proxy TOKEN2 2>/dev/null",
-        "export KVRAFT_ENDPOINTS={nodes} \\\n  KVRAFT_TIMEOUT=30",
-        "echo hi # it's\nexport KVRAFT_ENDPOINTS={nodes}\n# don't\n"
-        'if [ -n "$X" ]; then\n export KVRAFT_ENDPOINTS=localhost:7003\nfi',
-        "f() {{ kvctl; }} # one\nexport KVRAFT_ENDPOINTS={nodes}\ng() {{\n {{ kvctl; }}\n"
-        " KVRAFT_ENDPOINTS=localhost:7003\n}}",
-        "f() {{ case $1 in a) kvctl ;; esac; KVRAFT_ENDPOINTS=localhost:7003; }}\nKVRAFT_ENDPOINTS={nodes}",
-        "export KVRAFT_ENDPOINTS={nodes}\nenv KVRAFT_ENDPOINTS=localhost:7003 kvctl",
-        "export KVRAFT_ENDPOINTS={nodes}\nX=$(KVRAFT_ENDPOINTS=localhost:7003 kvctl status)",
-        "export KVRAFT_ENDPOINTS={nodes}\n(export KVRAFT_ENDPOINTS=localhost:7003; kvctl status)",
-        'export KVRAFT_ENDPOINTS={nodes}\n[ -n "$X" ] && export KVRAFT_ENDPOINTS=localhost:7003',
-        "cat <<'END'\nexport KVRAFT_ENDPOINTS=localhost:7003\nEND\nexport KVRAFT_ENDPOINTS={nodes}",
-        "export KVRAFT_ENDPOINTS={nodes}\nexport KVRAFT_ENDPOINTS={nodes}",
-        "export KVRAFT_ENDPOINTS={nodes}\nKVRAFT_ENDPOINTS=localhost:7003 ./check.sh",
-        'export KVRAFT_ENDPOINTS={nodes}\nKVRAFT_ENDPOINTS=localhost:7003 A=1 "$HOME/check.sh"',
-        "export KVRAFT_ENDPOINTS={nodes}\nsecond() {{\nexport KVRAFT_ENDPOINTS=localhost:7003\n}}",
-        "export A=1 KVRAFT_ENDPOINTS={nodes}\nsecond() {{ export KVRAFT_ENDPOINTS=localhost:7003; }}",
-        "function second {{ KVRAFT_ENDPOINTS=localhost:7003; }}\ndeclare -x KVRAFT_ENDPOINTS={nodes}",
-        "KVRAFT_ENDPOINTS={nodes} KVRAFT_TIMEOUT=30 # both",
-        "export PS1=$'it\\'s'\nexport KVRAFT_ENDPOINTS={nodes}\necho 'ready'",
-        'A="$(echo "it\'s")"\nexport KVRAFT_ENDPOINTS={nodes}\necho \'ready\'',
-        "A=${{A:-room #1}}; export KVRAFT_ENDPOINTS={nodes}",
-        "cat <<END-NOTE\nit's\nEND-NOTE\nexport KVRAFT_ENDPOINTS={nodes}\n# it's",
-        "export -- KVRAFT_ENDPOINTS={nodes}",
-        'export KVRAFT_ENDPOINTS={nodes}\n[ "$X" ] && {{ echo one; KVRAFT_ENDPOINTS=localhost:7003; }}',
-        "KVRAFT_ENDPOINTS=lb-localhost:7003\nexport KVRAFT_ENDPOINTS={nodes}",
-        "connect() {{\n  export KVRAFT_ENDPOINTS={nodes}\n}}",
-        "echo starting; export KVRAFT_ENDPOINTS={nodes}",
-        "export KVRAFT_ENDPOINTS={nodes} && echo ready",
-        "test -t 0 && export KVRAFT_ENDPOINTS={nodes}\nalias second='KVRAFT_ENDPOINTS=localhost:7003 kvctl'",
-        "export KVRAFT_ENDPOINTS=lb.test:7001\nalias second='KVRAFT_ENDPOINTS=localhost:7003 kvctl'",
-    ],
-)
-def test_update_env_changes_only_the_files_own_list(after_loss: Path, text: str) -> None:
-    (file := after_loss / "admin/env").write_text(text.format(nodes="localhost:7001,localhost:7003"))
-    result = init(after_loss, "--add=node", "localhost:7101", "--update-env")
-    assert result.exit_code == 0, result.output
-    assert file.read_text() == text.format(nodes="localhost:7003,localhost:7005,localhost:7101")
-
-
-@pytest.mark.parametrize(
-    "text",
-    [
-        '# {nodes}\n: "${{KVRAFT_ENDPOINTS:={nodes}}}"',
-        '\nexport "KVRAFT_ENDPOINTS={nodes}"',
-        'export KVRAFT_ENDPOINTS=lb.test:7001\n[ "$DIRECT" ] && KVRAFT_ENDPOINTS={nodes}',
-        'export KVRAFT_ENDPOINTS={nodes}\nif [ "$X" ]; then KVRAFT_ENDPOINTS={nodes}; fi',
-    ],
-)
-def test_update_env_reports_the_lists_that_it_leaves(after_loss: Path, text: str) -> None:
-    (after_loss / "admin/env").write_text(text.format(nodes="localhost:7001,localhost:7003"))
-    result = init(after_loss, "--add=node", "localhost:7101", "--update-env")
-    assert result.exit_code == 0, result.output
-    assert result.stdout.count("was not edited") == 1
-    assert "Line 2 names a node and was not edited" in result.stdout
-    assert "no known node" not in result.stdout
-
-
-def test_update_env_drops_a_node_that_it_has_added(after_loss: Path) -> None:
-    for address in ("localhost:7101", "localhost:7201"):
-        shutil.rmtree(after_loss / "node4", ignore_errors=True)
-        assert init(after_loss, "--add=node", address, "--update-env").exit_code == 0
-    assert "=localhost:7003,localhost:7005,localhost:7201\n" in (after_loss / "admin/env").read_text()
+    assert "service/endpoints cannot be written" in result.stderr
 
 
 def test_nodes_on_one_machine_have_a_valid_secured_configuration(tmp_path: Path) -> None:
@@ -345,15 +242,6 @@ def test_no_unit_waits_for_the_storage_of_backups_or_media(tmp_path: Path) -> No
         assert "\nRestrictSUIDSGID" not in unit.read_text(), "a shared directory needs the setgid bit"
 
 
-def test_the_unit_may_write_to_storage_in_a_system_directory(tmp_path: Path) -> None:
-    init(tmp_path / "chat", "a", "--media-store=/usr/media", "--backup-directory=/var/lib/backups")
-    assert storage_lines(tmp_path / "chat/node1/kvraft.service") == [
-        "ReadOnlyPaths=-/etc/kvraft",
-        "ReadOnlyPaths=-/opt/kvraft",
-        "ReadOnlyPaths=-/run",
-    ]
-
-
 def test_all_nodes_encrypt_their_backups_with_one_key(tmp_path: Path) -> None:
     directory = tmp_path / "chat"
     output = init(directory, *LOCAL).output
@@ -375,29 +263,6 @@ def test_all_nodes_encrypt_their_backups_with_one_key(tmp_path: Path) -> None:
 def test_the_instructions_name_the_backup_directory(tmp_path: Path) -> None:
     output = init(tmp_path / "chat", "a", "--backup-directory=/srv/chat backups").output
     assert "mount separate storage at /srv/chat backups" in output
-
-
-@pytest.mark.needs("tar")
-def test_a_failed_installation_can_be_retried_and_a_complete_one_is_kept(tmp_path: Path) -> None:
-    directory, hosts, temporary = tmp_path / "my chat", Hosts(tmp_path / "hosts"), tmp_path / "my temp"
-    init(directory, "a", "--cluster-name=chat")
-    temporary.mkdir()
-    environment = os.environ | {"PATH": f"{hosts.programs}:{os.environ['PATH']}", "TMPDIR": str(temporary)}
-
-    def install() -> tuple[int, dict[Path, bytes]]:
-        code = subprocess.call([directory / "node1/install.sh", "root@a"], env=environment)
-        return code, contents(tmp_path / "hosts/a/etc")
-
-    unit = directory / "node1/kvraft.service"
-    moved = unit.rename(tmp_path / unit.name)
-    assert install() == (1, {})
-    moved.rename(unit)
-    code, installed = install()
-    assert (code, len(hosts.started())) == (0, 1)
-    assert installed[tmp_path / "hosts/a/etc/kvraft/backup.key"] == (directory / "backup.key").read_bytes()
-    assert (tmp_path / "hosts/a/mnt/backups").is_dir()
-    assert install() == (1, installed)
-    assert list(temporary.iterdir()) == []
 
 
 def test_a_cell_and_a_gateway_get_the_edited_settings_and_unused_ports(tmp_path: Path) -> None:
@@ -473,7 +338,6 @@ def test_an_added_node_can_reach_the_stores_of_the_others(tmp_path: Path) -> Non
     output = init(directory, "--add=cell", "b").output
     for step in ("Mount /usr/archive", "Mount /mnt/backups", "credentials for s3://media"):
         assert step in output
-    assert "ProtectSystem=full" not in storage_lines(directory / "cell1/node1/kvraft.service")
 
 
 def test_saved_copies_of_a_directory_are_not_members(tmp_path: Path) -> None:
@@ -503,51 +367,37 @@ def test_only_the_nodes_need_the_backup_directory(tmp_path: Path) -> None:
     assert init(tmp_path / "elsewhere", "a", "b", *flags).exit_code == 0
 
 
-@pytest.mark.needs("tar")
-def test_an_added_cell_and_gateway_can_be_installed(tmp_path_factory: pytest.TempPathFactory) -> None:
-    tmp_path = tmp_path_factory.mktemp("a")  # short enough for the path of the admin socket
-    directory, hosts = tmp_path / "chat", Hosts(tmp_path / "hosts")
-    init(directory, "10.0.0.1")
-    environment = os.environ | {"PATH": f"{hosts.programs}:{os.environ['PATH']}"}
-    for kind, host in (("cell", "10.0.1.1"), ("gateway", "10.0.2.2")):
-        lines = init(directory, "--add", kind, host).output.splitlines()
-        assert f"  kvraft apply {directory} --wheels dist" in lines
-        (script,) = (each for each in lines if "root@" in each)
-        subprocess.run(script.split(), env=environment, check=True)
-    etc = tmp_path / "hosts/10.0.1.1/etc/kvraft"
-    variables = dict(each.split("=") for each in (etc / "node.env").read_text().split())
-    config, _ = load_config(file=etc / "kvraft.toml", environment=variables, flags={})
-    assert (config.cell, config.client_address, config.ops_address) == (1, "10.0.1.1:7001", "10.0.1.1:9601")
-    assert stat.S_IMODE((tmp_path / "hosts/10.0.2.2/etc/kvraft/policy.toml").stat().st_mode) == 0o644
+def test_an_added_cell_has_its_own_addresses(tmp_path: Path) -> None:
+    init(directory := tmp_path / "chat", "10.0.0.1")
+    assert f"  kvraft apply {directory} --wheels dist\n" in init(directory, "--add=cell", "10.0.1.1").output
+    own = variables.read(directory / "cell1/node1/node.env")
+    assert own == {"KVRAFT_NODE_ID": "1", "KVRAFT_OPS_ADDRESS": "10.0.1.1:9601"}
 
 
-@pytest.mark.needs("tar")
-def test_added_push_worker_is_installed_with_the_same_provider_keys(tmp_path: Path, monkeypatch) -> None:
+def test_an_added_push_worker_has_the_same_provider_keys(tmp_path: Path, monkeypatch) -> None:
     """tests/cluster/operations/test_init.py covers the token."""
 
     async def token(_, worker, days) -> str:
         return f"{worker.directory.name}-{days:g}"
 
     monkeypatch.setattr(additions.Existing, "_push_token", token)
-    directory, hosts = tmp_path / "chat", Hosts(tmp_path / "hosts")
+    directory = tmp_path / "chat"
     init(directory, "10.0.0.1", "--gateway=chat.example.org")
     init(directory, "--add=push", "10.0.3.1")
     edit(directory / "push/push.toml", "\n# ", "\n")
     edit(directory / "push/push.toml", '[providers.fcm]\nkey_file = "service-account.json"', "# my note")
     keys.create_p256(directory / "push/AuthKey.p8")
-    script = init(directory, "--add=push", "10.0.3.2", "--token-days=7").output.splitlines()[-1].split()
-    environment = os.environ | {"PATH": f"{hosts.programs}:{os.environ['PATH']}"}
-    assert [subprocess.call(script, env=environment) for _ in range(2)] == [0, 1]
-    ((*_, command, _, file),) = hosts.started()
-    first, second = push_config(directory / "push/push.toml"), push_config(Path(file))
-    assert (command, second.endpoints, second.token_file.read_text()) == ("push", "10.0.0.1:7001", "push2-7")
+    init(directory, "--add=push", "10.0.3.2", "--token-days=7")
+    file = directory / "push2/push.toml"
+    first, second = push_config(directory / "push/push.toml"), push_config(file)
+    assert (second.endpoints, second.token_file.read_text()) == ("10.0.0.1:7001", "push2-7")
     assert (first.metrics_address, second.metrics_address) == ("10.0.3.1:9603", "10.0.3.2:9604")
     assert second.providers["webpush"].subject == "https://chat.example.org"
     for name in ("webpush", "apns"):
         assert keys.public_text(first.providers[name].key) == keys.public_text(second.providers[name].key)
     assert first.tls.key_file.read_bytes() != second.tls.key_file.read_bytes()
-    assert "# my note" in Path(file).read_text()
-    assert all(each.stat().st_mode & 0o077 == 0 for each in Path(file).parent.iterdir())
+    assert "# my note" in file.read_text()
+    assert all(each.stat().st_mode & 0o077 == 0 for each in file.parent.iterdir())
 
 
 @pytest.mark.parametrize(
@@ -700,36 +550,14 @@ def test_no_default_port_of_a_new_site_takes_that_of_a_later_cell(
     assert len(set(used)) == len(used)
 
 
-@pytest.mark.needs("tar")
 def test_the_hooks_secret_becomes_a_credential_of_every_gateway(tmp_path: Path) -> None:
-    def run(script: str, host: str) -> subprocess.CompletedProcess[str]:
-        command = [directory / script, f"root@{host}"]
-        return subprocess.run(command, env=environment, capture_output=True, text=True, check=False)
-
-    directory, hosts = tmp_path / "chat", Hosts(tmp_path / "hosts")
-    environment = os.environ | {"PATH": f"{hosts.programs}:{os.environ['PATH']}"}
-    init(directory, "a")
-    config, credential = (
-        directory / "gateway/gateway.toml",
-        "run/credentials/kvraft-gateway.service/hook.secret",
-    )
-    original = config.read_text()
-    for setting in ("hook.secret", f"/{credential}"):  # a relative path, and a missing file
-        config.write_text(f'{original}hook_secret_file = "{setting}"\n')
-        assert "put hook.secret beside gateway.toml" in run("gateway/install.sh", "a").stderr
+    init(directory := tmp_path / "chat", "a")
+    setting = 'hook_secret_file = "/run/credentials/kvraft-gateway.service/hook.secret"\n'
+    edit(directory / "gateway/gateway.toml", "listen", f"{setting}listen")
     (directory / "gateway/hook.secret").write_text("first")
     assert init(directory, "--add=gateway", "b").exit_code == 0
-    assert f'hook_secret_file = "/{credential}"' in (directory / "gateway2/gateway.toml").read_text()
-    assert [
-        run(*each).returncode for each in (("gateway/install.sh", "a"), ("gateway2/install.sh", "b"))
-    ] == [0, 0]
-    hosts.started()
-    assert [(tmp_path / "hosts" / each / credential).read_text() for each in "ab"] == ["first"] * 2
-    installed = tmp_path / "hosts/b/etc/kvraft/gateway-tls/hook.secret"
-    assert stat.S_IMODE(installed.stat().st_mode) == 0o600
-    os.utime(installed, (0, 0))
-    (directory / "gateway2/hook.secret").write_text("second")
-    assert (run("gateway2/renew.sh", "b").returncode, installed.read_text()) == (0, "second")
+    assert setting in (directory / "gateway2/gateway.toml").read_text()
+    assert (directory / "gateway2/hook.secret").read_text() == "first"
 
 
 def test_a_gateway_on_this_machine_gets_a_copy_of_the_hooks_secret(tmp_path: Path) -> None:

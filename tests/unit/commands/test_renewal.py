@@ -1,9 +1,7 @@
-"""`kvraft certs renew` and renew.sh, for a deployment from `kvraft init`."""
+"""`kvraft certs renew` for a deployment from `kvraft init`."""
 
 from __future__ import annotations
 
-import os
-import subprocess
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
 from types import SimpleNamespace
@@ -15,7 +13,6 @@ from click.testing import CliRunner, Result
 from kvraft.commands.init.additions import Existing
 from kvraft.commands.main import main
 from kvraft.tls import authority, validation
-from tests.docs.systemd_hosts import Hosts
 from tests.support.certificates import issue
 from tests.unit.commands.test_init import contents, init
 
@@ -73,38 +70,6 @@ def test_renewal_with_a_damaged_file_changes_nothing(tmp_path: Path, monkeypatch
     (directory / "service/client.pem").write_text("")
     before, result = contents(directory), renew(directory)
     assert (result.exit_code, "service/client.pem" in result.stderr, contents(directory)) == (2, True, before)
-
-
-@pytest.mark.needs("tar")
-def test_the_script_installs_only_on_the_right_machine(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    def run(script: str) -> int:
-        return subprocess.call([directory / script, "root@a"], env=os.environ | {"PATH": path})
-
-    path, etc = f"{Hosts(tmp_path).programs}:{os.environ['PATH']}", tmp_path / "a/etc/kvraft"
-    deploy(directory := tmp_path / "chat", monkeypatch, 360)
-    for each in ("node1", "gateway", "push"):
-        (directory / each / "renew.sh").unlink()  # as in an earlier release
-        assert run(f"{each}/install.sh") == 0
-    issue(issue(None, ca_name="public")).write(etc / "gateway-tls", "server")
-    assert renew(directory).exit_code == 0
-    (directory / "push/token").write_text("second")
-    os.utime(directory / "push/token", (1, 1))
-    before = contents(etc)
-    assert (run("node2/renew.sh"), run("push/renew.sh"), contents(etc)) == (1, 1, before)
-    os.utime(etc / "push/token", (0, 0))
-    assert [run(f"{each}/renew.sh") for each in ("node1", "gateway", "push")] == [0, 0, 0]
-    assert contents(etc) == before | {
-        etc / installed / name: (directory / source / name).read_bytes()
-        for source, installed, *names in (
-            ("node1", "tls", "server.pem", "peer.pem"),
-            ("gateway", "gateway-tls", "client.pem"),
-            ("push", "push", "client.pem", "token"),
-        )
-        for name in names
-    }
-    assert (tmp_path / "a/restarted").read_text() == "kvraft-gateway.service\n"
 
 
 def test_renewal_keeps_links_and_modes(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

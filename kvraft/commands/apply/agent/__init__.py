@@ -13,5 +13,6 @@ Modules:
     service      a systemd unit
     storage      a node's data and backup directories
     checks       validates a configuration before it is installed
+    restore      replaces a node's data
     node_status  a program that queries a node's admin socket
 """

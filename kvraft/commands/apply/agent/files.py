@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import base64
+import codecs
 import contextlib
 import errno
 import hashlib
@@ -21,7 +22,7 @@ ETC = "/etc/kvraft"
 REPLACED = f"{ETC}/replaced"
 _RECORDS = f"{ETC}/applied"
 _ACL = "system.posix_acl_access"
-_WITHOUT_SECRETS = (".toml", ".service")
+_WITHOUT_SECRETS = (".toml", ".service", ".conf")
 
 
 class Found(TypedDict):
@@ -57,6 +58,12 @@ def digest_of(data: bytes) -> str:
     return hashlib.sha256(data).hexdigest()
 
 
+def decoded(data: bytes) -> str:
+    """Returns the text of a configuration file, which may have a byte order mark."""
+    is_utf_16 = data.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE))
+    return data.decode("utf-16" if is_utf_16 else "utf-8-sig", errors="replace")
+
+
 def find(system: System, paths: list[str]) -> dict[str, Found]:
     """Returns those that exist."""
     found: dict[str, Found] = {}
@@ -64,7 +71,7 @@ def find(system: System, paths: list[str]) -> dict[str, Found]:
         path = system.path(name)
         if os.path.lexists(path):
             data = path.read_bytes() if path.exists() else b""
-            text = data.decode(errors="replace") if name.endswith(_WITHOUT_SECRETS) else None
+            text = decoded(data) if name.endswith(_WITHOUT_SECRETS) else None
             found[name] = Found(digest=digest_of(data), is_link=path.is_symlink(), text=text)
     return found
 
@@ -87,19 +94,19 @@ def install(system: System, uploads: dict[str, Upload]) -> None:
     for name, upload in uploads.items():
         path = system.path(name)
         for directory in reversed([each for each in path.parents if not each.exists()]):
-            directory.mkdir(mode=0o700)
+            directory.mkdir(mode=0o755 if upload["mode"] & stat.S_IROTH else 0o700)
             system.set_owner(directory, upload["owner"])
         _write(system, path, base64.b64decode(upload["base64"]), upload["mode"], upload["owner"])
 
 
 def remove(system: System, paths: list[str]) -> None:
-    """Also removes the directories in /etc/kvraft that become empty."""
+    """Deletes the files, and the directories of /etc/kvraft and of drop-ins that become empty."""
     for name in paths:
         path = system.path(name)
         path.unlink(missing_ok=True)
         with contextlib.suppress(OSError):  # it has other files
             for directory in path.parents:
-                if directory.is_relative_to(system.path(ETC)):
+                if directory.is_relative_to(system.path(ETC)) or directory.name.endswith(".service.d"):
                     directory.rmdir()
 
 
@@ -126,7 +133,7 @@ def record_path(unit: str) -> str:
     return f"{_RECORDS}/{unit}.json"
 
 
-def acl_of(path: Path) -> bytes:
+def _acl_of(path: Path) -> bytes:
     """Returns the access ACL as Linux stores it; empty if there is none."""
     try:
         return os.getxattr(path, _ACL) if hasattr(os, "getxattr") else b""
@@ -146,7 +153,7 @@ def _write(system: System, path: Path, data: bytes, mode: int, owner: str) -> No
                 present = path.stat()
                 os.fchown(descriptor, present.st_uid, present.st_gid)
                 os.fchmod(descriptor, stat.S_IMODE(present.st_mode))
-                if acl := acl_of(path):
+                if acl := _acl_of(path):
                     os.setxattr(descriptor, _ACL, acl)
             else:
                 os.fchmod(descriptor, mode)
@@ -155,8 +162,4 @@ def _write(system: System, path: Path, data: bytes, mode: int, owner: str) -> No
         os.rename(temporary, path)
     finally:
         Path(temporary).unlink(missing_ok=True)
-    directory = os.open(path.parent, os.O_RDONLY)
-    try:
-        os.fsync(directory)
-    finally:
-        os.close(directory)
+    system.sync_directory(path.parent)

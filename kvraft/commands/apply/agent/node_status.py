@@ -27,6 +27,8 @@ class Status(TypedDict):
     """A node's view of its cell."""
 
     id: int
+    cluster_id: str
+    """In hexadecimal."""
     leader_id: int
     """0 if it knows none."""
     commit_index: int
@@ -59,6 +61,7 @@ def query(socket: str) -> Status:
         members.append(member)
     return Status(
         id=own_id,
+        cluster_id=f"{status.header.cluster_id:016x}",
         leader_id=status.header.leader_id,
         commit_index=status.commit_index,
         applied_index=status.applied_index,

@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+import glob
 import inspect
 import json
 import re
 from http import HTTPStatus
+from pathlib import Path
 from typing import TypedDict
 
 from kvraft.commands.apply.agent import node_status, software
@@ -15,6 +17,8 @@ UNITS = "/etc/systemd/system"
 _SYSTEMD_MIN = 247
 """For LoadCredential."""
 _LOG_LINES = 10
+_QUOTED_OR_PLAIN = r'"((?:\\.|[^"\\])*)"|(\S+)'
+"""A word in a list that `systemctl show` prints."""
 
 
 class State(TypedDict):
@@ -26,6 +30,15 @@ class State(TypedDict):
     has_failed: bool
     """Also if systemd is about to try again."""
     is_enabled: bool
+
+
+class Environment(TypedDict):
+    """The sources of a unit's variables, in the order in which they override each other."""
+
+    variables: dict[str, str]
+    """Those of `Environment=`."""
+    files: dict[str, str]
+    """The text of each `EnvironmentFile=` by its path; empty if it is missing."""
 
 
 def claim(system: System, unit: str) -> None:
@@ -63,9 +76,24 @@ def supplementary_groups(system: System, unit: str) -> list[str]:
     return system.output("systemctl", "show", "--property=SupplementaryGroups", "--value", unit).split()
 
 
+def environment(system: System, unit: str, paths: list[str]) -> Environment:
+    """Reads the variables of a unit and its drop-ins. It also reads `paths`, for a unit that is new."""
+    listed = system.output("systemctl", "show", "--property=Environment", "--value", unit)
+    words = (
+        re.sub(r"\\(.)", r"\1", quoted) or plain for quoted, plain in re.findall(_QUOTED_OR_PLAIN, listed)
+    )
+    variables = {name: value for name, _, value in (each.partition("=") for each in words)}
+    listed = system.output("systemctl", "show", "--property=EnvironmentFiles", "--value", unit)
+    files = {}
+    for pattern in (*paths, *re.findall(r"(?m)^(.+) \(ignore_errors=\w+\)$", listed)):
+        found = map(Path, sorted(glob.glob(str(system.path(pattern)))))
+        files[pattern] = "\n".join(each.read_bytes().decode(errors="replace") for each in found)
+    return Environment(variables=variables, files=files)
+
+
 def add_user(system: System, user: str) -> None:
-    """Keeps an existing one."""
-    if system.run(["id", user])[0]:
+    """Creates a system user, unless it exists."""
+    if not system.has_user(user):
         system.output("useradd", "--system", "--home-dir", "/var/lib/kvraft", user)
 
 
@@ -94,10 +122,20 @@ def restart(system: System, unit: str, build: str) -> str | None:
     It is one call, so that a lost connection does not leave the unit stopped.
     """
     moved = software.switch(system, build)
+    stop(system, unit)
+    start(system, unit)
+    return moved
+
+
+def stop(system: System, unit: str) -> None:
+    """Returns when the unit has stopped."""
     system.output("systemctl", "stop", unit)
+
+
+def start(system: System, unit: str) -> None:
+    """Begins to start the unit, and forgets an earlier failure."""
     system.run(["systemctl", "reset-failed", unit])  # fails for a unit that is not loaded
     system.output("systemctl", "start", "--no-block", unit)
-    return moved
 
 
 def disable(system: System, unit: str) -> None:

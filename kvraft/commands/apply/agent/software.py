@@ -26,6 +26,8 @@ BUILDS = "/opt/kvraft-builds"
 _COMMANDS = {f"/usr/local/bin/{name}": f"{CURRENT}/bin/{name}" for name in ("kvraft", "kvctl")}
 _EXTRAS = "kvraft-extras"
 """The file that lists a build's extras. It is written last, so it also marks the build as complete."""
+_CONSTRAINTS = "lib/*/site-packages/kvraft/constraints.txt"
+"""The versions of the dependencies with which the release was tested."""
 _PACKAGE_OF_EXTRA = {"gateway": "yaml", "console": "jinja2", "push": "http_ece", "tracing": "opentelemetry"}
 _PIP_TIMEOUT_S = 1_800.0
 
@@ -69,7 +71,10 @@ def prepare(
         else:
             wanted = {*extras, *_extras_in(system.path(CURRENT))}
             _create(system, directory, wheels, pip)
-        _pip_install(system, directory, f"kvraft[{','.join(sorted(wanted))}]" if wanted else "kvraft")
+        # The wheels of 0.9.0, which a rollback installs, have no constraints.
+        constraints = [f"--constraint={each}" for each in directory.glob(_CONSTRAINTS)]
+        requirement = f"kvraft[{','.join(sorted(wanted))}]" if wanted else "kvraft"
+        _pip_install(system, directory, *constraints, requirement)
         system.output("sync", "--file-system", directory, timeout_s=_PIP_TIMEOUT_S)
         (directory / _EXTRAS).write_text(" ".join(sorted(wanted)))
 

@@ -27,6 +27,13 @@ def has_data(system: System, directory: str) -> bool:
     return log.exists() and bool(os.listdir(log))
 
 
+def prepare_data(system: System, directory: str, user: str) -> None:
+    """Gives the user a data directory that is missing or empty, such as the mount point of a new disk."""
+    path = system.path(directory)
+    if not path.exists() or set(os.listdir(path)) <= {"lost+found"}:
+        system.output("install", "-d", "-m", "700", "-o", user, path)
+
+
 def delete_data(system: System, directory: str, stores: list[str]) -> list[str]:
     """Deletes a node's own files from its data directory, which may be a mount point. Returns what stays.
 
@@ -110,7 +117,9 @@ def responds(system: System, directory: str) -> bool:
     return True
 
 
-def prepare_backups(system: System, directory: str, user: str, cluster_name: str) -> str | None:
+def prepare_backups(
+    system: System, directory: str, user: str, groups: list[str], cluster_name: str
+) -> str | None:
     """Creates the directory if it is missing, and marks it for backups. Returns a warning, because a node
     also serves without it."""
     path = system.path(directory)
@@ -118,7 +127,7 @@ def prepare_backups(system: System, directory: str, user: str, cluster_name: str
         if system.run(["test", "-d", path], timeout_s=_MOUNT_TIMEOUT_S)[0]:
             system.output("install", "-d", "-m", "700", "-o", user, path, timeout_s=_MOUNT_TIMEOUT_S)
         mark = ["install", "-m", "644", "/dev/null", f"{path}/.{cluster_name}.location"]
-        if system.run(["runuser", "-u", user, "--", *mark], None, _MOUNT_TIMEOUT_S)[0] == 0:
+        if system.run([*system.as_user(user, groups), *mark], None, _MOUNT_TIMEOUT_S)[0] == 0:
             return None
         system.output(*mark, timeout_s=_MOUNT_TIMEOUT_S)  # a file server may allow only one of the two users
     except MachineError as error:

@@ -7,7 +7,6 @@ import fcntl
 import grp
 import http.client
 import os
-import pwd
 import shlex
 import shutil
 import signal
@@ -44,7 +43,7 @@ class System:
         self,
         command: Sequence[str | Path],
         variables: Mapping[str, str] | None = None,
-        timeout_s: float = _TIMEOUT_S,
+        timeout_s: float | None = _TIMEOUT_S,
     ) -> tuple[int, str]:
         """Returns a program's exit code and output."""
         with tempfile.TemporaryFile() as output:
@@ -64,6 +63,10 @@ class System:
                 with contextlib.suppress(subprocess.TimeoutExpired):
                     process.wait(_KILL_TIMEOUT_S)
                 raise MachineError(f"`{_shown(command)}` did not finish within {timeout_s:g} s") from None
+            except KeyboardInterrupt:  # on the workstation; the signal does not reach the program's session
+                os.killpg(process.pid, signal.SIGINT)
+                process.wait()
+                raise
             output.seek(0)
             return code, output.read().decode(errors="replace").strip()
 
@@ -102,20 +105,32 @@ class System:
         except KeyError:
             return None
 
-    def group_of(self, path: Path) -> int:
-        """Returns the ID of the file's group."""
-        return path.stat().st_gid
+    def has_user(self, user: str) -> bool:
+        """Returns whether the user exists."""
+        return self.run(["id", user])[0] == 0
 
-    def ids_of(self, user: str, groups: Sequence[str]) -> tuple[int | None, set[int]]:
-        """Returns the user's ID, and those of its own groups and of `groups`, as far as they exist."""
-        user_id, group_ids = None, set()
-        with contextlib.suppress(KeyError):
-            entry = pwd.getpwnam(user)
-            user_id, group_ids = entry.pw_uid, set(os.getgrouplist(user, entry.pw_gid))
-        for group in groups:
-            with contextlib.suppress(KeyError):
-                group_ids.add(int(group) if group.isdecimal() else grp.getgrnam(group).gr_gid)
-        return user_id, group_ids
+    def as_user(self, user: str, groups: Sequence[str]) -> list[str]:
+        """Returns the words that run a program as a unit does: as its user, with its further `groups`."""
+        if not groups:
+            return ["runuser", "-u", user, "--"]
+        primary, *own = self.output("id", "--groups", user).split()
+        supplementary = [f"--supp-group={_group_name(each)}" for each in (primary, *own, *groups)]
+        return ["runuser", "-u", user, f"--group={_group_name(primary)}", *supplementary, "--"]
+
+    def passes_test(self, user: str, groups: Sequence[str], test: str, path: Path) -> bool:
+        """Returns whether a flag of test(1), such as -r, holds for the path and this user of a unit."""
+        code, printed = self.run([*self.as_user(user, groups), "test", test, path])
+        if code and printed:
+            raise MachineError(f"the access of {user} to {path} could not be tested: {printed}")
+        return code == 0
+
+    def sync_directory(self, path: Path) -> None:
+        """Makes the changes of its entries durable."""
+        descriptor = os.open(path, os.O_RDONLY)
+        try:
+            os.fsync(descriptor)
+        finally:
+            os.close(descriptor)
 
     def lock(self, name: str, *, waits: bool) -> IO[bytes]:
         """Returns a file that is locked until it is closed. Raises BlockingIOError unless it `waits`."""
@@ -127,6 +142,14 @@ class System:
             file.close()
             raise
         return file
+
+
+def _group_name(group: str) -> str:
+    """Returns the name of a group that may be given by its ID, which runuser does not accept."""
+    try:
+        return grp.getgrgid(int(group)).gr_name if group.isdecimal() else group
+    except KeyError:
+        raise MachineError(f"no group has the ID {group}") from None
 
 
 def _shown(command: Sequence[str | Path]) -> str:

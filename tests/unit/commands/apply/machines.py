@@ -1,15 +1,17 @@
 """Machines for `kvraft apply`, whose agent runs in this process. tests/deploy/machines has real ones.
 
 Files are real, below a directory for each machine, and so are the checks of configurations. systemd, pip,
-owners and the nodes' health are imitated. A process uses only the files and the software that it had at its
-start, and a node needs time to catch up.
+owners, restores and the nodes' health are imitated. A process uses only the files and the software that it
+had at its start, and a node needs time to catch up.
 """
 
 from __future__ import annotations
 
+import fcntl
 import json
 import os
 import re
+import shlex
 import shutil
 import subprocess
 import sys
@@ -21,11 +23,14 @@ from pathlib import Path
 import pytest
 from click.testing import CliRunner
 
+from kvraft.api import text_files
 from kvraft.commands.apply import cell, readiness, site, wheels
 from kvraft.commands.apply.agent import server
+from kvraft.commands.apply.agent.files import decoded
 from kvraft.commands.apply.agent.node_status import Member, Status
 from kvraft.commands.apply.agent.system import MachineError, System
 from kvraft.commands.apply.connection import Connection
+from kvraft.commands.init.variables import read as read_variables
 from kvraft.commands.main import main
 from kvraft.machine import features
 from kvraft.storage.data_directory import DataDirectory
@@ -36,8 +41,7 @@ from tests.unit.commands.apply.systemd import EXIT_UNAVAILABLE, EXIT_USAGE, Proc
 CATCH_UP_S = 3.0
 _PACKAGES = {"gateway": "yaml", "console": "jinja2", "push": "http_ece", "tracing": "opentelemetry"}
 
-OWN_GROUP = 900
-"""The ID of every process's user and group."""
+FIRST_CLUSTER, RESTORED_CLUSTER = f"{1:016x}", f"{2:016x}"
 ROOT_MOUNTS = "/dev/sda1 / ext4 rw 0 0\nproc /proc proc rw 0 0\n"
 MOUNTS = ROOT_MOUNTS + "/dev/sdb1 /mnt ext4 rw 0 0\n/dev/sdc1 /srv ext4 rw 0 0\n"
 
@@ -93,6 +97,13 @@ class Network:
         node = self[f"10.0.0.{node_id}"].processes.get("kvraft.service")
         return node.version if node else ""
 
+    def cluster_of(self, node_id: int) -> str:
+        """A node that began empty is in the cluster of node 1."""
+        machine = self[f"10.0.0.{node_id}"]
+        assert "kvraft.service" in machine.processes
+        file = (machine if machine.had_data else self["10.0.0.1"]).data / "log/cluster"
+        return machine.reported_cluster or (file.read_text() if file.exists() else FIRST_CLUSTER)
+
     def status(self, node_id: int) -> Status:
         healthy = self.healthy()
         has_majority = len(healthy) > len(self.members) // 2
@@ -102,6 +113,7 @@ class Network:
         known = healthy - self.fenced if node_id == self.leader_id else {node_id}
         return Status(
             id=node_id,
+            cluster_id=self.cluster_of(node_id),
             leader_id=self.leader_id if has_majority and node_id in self.members else 0,
             commit_index=10,
             applied_index=10 if node_id in healthy else 0,
@@ -146,12 +158,6 @@ class _Session(System):
     def owner_of(self, path: Path) -> str:
         return self._machine.owner_of(path)
 
-    def group_of(self, path: Path) -> int:
-        return OWN_GROUP if path in self._machine.in_own_group else 0
-
-    def ids_of(self, user: str, groups: Sequence[str]) -> tuple[int, set[int]]:
-        return OWN_GROUP, {OWN_GROUP}
-
     def get(self, host: str, port: int, path: str, *, uses_tls: bool) -> tuple[int, str]:
         return self._machine.readiness(port)
 
@@ -172,8 +178,15 @@ class Machine(System):
         self.users = {"root"}
         self.other_owners: dict[Path, str] = {}
         """The files that do not belong to the usual user."""
-        self.in_own_group: set[Path] = set()
-        """The files that have the group of their process."""
+        self.groups: dict[Path, str] = {}
+        """The files that have another group than root's."""
+        self.data, self.had_data = self.path("/var/lib/kvraft"), False
+        """The node's data directory at its last start, and whether that had a log."""
+        self.reported_cluster: str | None = None
+        """Replaces the cluster ID in the node's status."""
+        self.restores: list[tuple[list[str], Mapping[str, str]]] = []
+        """The words and variables of each `kvraft restore`."""
+        self._data_lock: _Lock | None = None
         self.broken: dict[str, tuple[int, str]] = {}
         """The results of the commands that contain these texts."""
         self.hung_mounts: set[str] = set()
@@ -190,21 +203,33 @@ class Machine(System):
                 return self._systemctl(arguments)
             case ["journalctl", *_]:
                 return 0, "the address is in use"
+            case ["id", "--groups", user]:
+                return 0, user
             case ["id", user]:
                 return int(user not in self.users), ""
             case ["useradd", *_, user]:
                 self.users.add(user)
-            case ["runuser", "-u", _, "--", "install", "-m", "644", "/dev/null", path]:
+            case ["runuser", "-u", user, *flags, "--", "install", "-m", "644", "/dev/null", path]:
+                if not self._allows(user, flags, "-w", Path(path).parent):
+                    return 1, "Permission denied"
                 Path(path).write_bytes(b"")
-                return 0, ""
+            case ["install", "-m", "644", "/dev/null", path]:
+                Path(path).write_bytes(b"")
             case ["test", "-d", path]:
                 return int(not Path(path).is_dir()), ""
             case ["stat", "--file-system", path]:
                 return int(not Path(path).exists()), ""
-            case ["runuser", "-u", "nobody", "--", "test", "-r", path]:
-                return int(not all(_is_public(each) for each in (Path(path), Path(path).parent))), ""
+            case ["runuser", "-u", user, *flags, "--", "test", test, path]:
+                return int(not self._allows(user, flags, test, Path(path))), ""
+            case ["runuser", *_] if "restore" in words:
+                self.restores.append((words, variables))
+                return _restore(words)
+            case ["runuser", *_, "inspect", "--output=json", path]:
+                return 0, json.dumps({"cluster_id": Path(path, "log/cluster").read_text()})
+            case ["runuser", *_, "config", "check", flag]:
+                return self._check_installed(Path(flag.partition("=")[2]), variables)
             case ["install", "-d", *_, path]:
-                Path(path).mkdir(parents=True)
+                Path(path).mkdir(parents=True, exist_ok=True)
             case ["sync", *_]:
                 pass
             case [_, "-c", "import ensurepip"]:
@@ -217,7 +242,7 @@ class Machine(System):
             case [_, "-I", "-c", _, socket]:
                 node = self.processes.get("kvraft.service")
                 listens = self.systemd.is_active("kvraft.service")
-                if not listens or f'/{Path(socket).name}"'.encode() not in node.files["kvraft.toml"]:
+                if not listens or f'/{Path(socket).name}"' not in decoded(node.files["kvraft.toml"]):
                     return 1, "connection refused"
                 return 0, json.dumps(self._network.status(int(self._host.rpartition(".")[2])))
             case [program, *arguments] if program.endswith("/bin/kvraft") and Path(program).exists():
@@ -236,10 +261,30 @@ class Machine(System):
         return (200, "ok") if listed & self._network.healthy() else (503, "no node is available")
 
     def owner_of(self, path: Path) -> str:
-        name = path.relative_to(self.path("/etc")).as_posix()
+        name = path.relative_to(self.path("/")).as_posix().removeprefix("etc/")
         is_roots = re.match(r"systemd|kvraft$|kvraft/(gateway|policy|applied|replaced)", name)
         usual = "root" if is_roots else "kvraft-push" if name.startswith("kvraft/push") else "kvraft"
         return self.other_owners.get(path, usual)
+
+    def add_drop_in(self, lines: str) -> None:
+        """As with `systemctl edit`, for the machine's only unit."""
+        unit = "kvraft.service" if self._host.startswith("10.0.0.") else "kvraft-gateway.service"
+        (directory := self.path(f"/etc/systemd/system/{unit}.d")).mkdir(exist_ok=True)
+        (directory / "override.conf").write_text(f"[Service]\n{lines}\n")
+        self.systemd.systemctl(["daemon-reload"])
+
+    def _allows(self, user: str, flags: list[str], test: str, path: Path) -> bool:
+        groups = {user, *(each.partition("=")[2] for each in flags)}
+
+        def has(each: Path, access: int) -> bool:
+            shift = 6 if self.owner_of(each) == user else 3 if self.groups.get(each) in groups else 0
+            return each.exists() and bool(each.stat().st_mode >> shift & access)
+
+        return has(path.parent, os.X_OK) and has(path, {"-r": os.R_OK, "-w": os.W_OK, "-x": os.X_OK}[test])
+
+    def _check_installed(self, config: Path, variables: Mapping[str, str]) -> tuple[int, str]:
+        config.write_text(config.read_text().replace("/etc/kvraft", str(self.path("/etc/kvraft"))))
+        return _check(["config", "check", f"--config={config}"], variables)
 
     def stop(self, unit: str = "kvraft.service") -> None:
         self._systemctl(["stop", unit])
@@ -251,6 +296,7 @@ class Machine(System):
         network, had_node = self._network, "kvraft.service" in self.processes
         result = self.systemd.systemctl(arguments)
         if had_node and "kvraft.service" not in self.processes:
+            self._data_lock = None
             network.fewest_healthy = min(network.fewest_healthy, len(network.healthy() - network.fenced))
         return result
 
@@ -259,20 +305,50 @@ class Machine(System):
         installed = list(self.path("/opt/kvraft").glob("lib/*/site-packages/kvraft-*.dist-info"))
         if self.crashes or not installed or not self.users.issuperset(re.findall("(?m)^User=(.*)", text)):
             return EXIT_UNAVAILABLE
-        if unit == "kvraft.service" and not self._open_data():
+        if unit == "kvraft.service" and not self._open_data(text):
             return EXIT_USAGE
         etc = self.path("/etc/kvraft")
         files = {str(each.relative_to(etc)): each.read_bytes() for each in etc.rglob("*") if each.is_file()}
         version = installed[0].stem.removeprefix("kvraft-")
         return Process(text, version, files, self._network.monotonic())
 
-    def _open_data(self) -> bool:
+    def _open_data(self, unit: str) -> bool:
+        words = shlex.split(" ".join(re.findall("(?m)^Environment=(.*)", unit)))
+        variables = dict(each.split("=", 1) for each in words)
+        for file in map(self.path, re.findall("(?m)^EnvironmentFile=-?(.*)", unit)):
+            variables |= read_variables(file) if file.exists() else {}
+        config = text_files.parse_toml(text_files.read_settings(self.path("/etc/kvraft/kvraft.toml")))
+        self.data = self.path(variables.get("KVRAFT_DATA_DIR", config["data_dir"]))
+        self._data_lock = None
+        if not self.data.exists() and self.data != self.path("/var/lib/kvraft"):
+            return False  # only systemd creates a directory for the node
         try:
-            DataDirectory.open(self.path("/var/lib/kvraft")).close()
+            DataDirectory.open(self.data).close()
         except DataDirectoryError:
             return False
-        self.path("/var/lib/kvraft/log/0000000000000001.log").touch()
+        self.had_data = any(self.data.glob("log/*"))
+        (self.data / "log/0000000000000001.log").touch()
+        self._data_lock = _Lock(self.data / "LOCK")
         return True
+
+
+class _Lock:
+    """Holds a data directory's lock until it is dropped."""
+
+    def __init__(self, file: Path) -> None:
+        self._descriptor = os.open(file, os.O_RDONLY)
+        fcntl.flock(self._descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
+
+    def __del__(self) -> None:
+        os.close(self._descriptor)
+
+
+def _restore(words: list[str]) -> tuple[int, str]:
+    for flag in (each for each in words if each.startswith("--data-dir=")):
+        DataDirectory.open(staged := Path(flag.partition("=")[2])).close()
+        (staged / "log/0000000000000001.log").touch()
+        (staged / "log/cluster").write_text(RESTORED_CLUSTER)
+    return 0, f"History {FIRST_CLUSTER} up to now.\n\n1. Start node 1."
 
 
 def _check(arguments: list[str], variables: Mapping[str, str]) -> tuple[int, str]:
@@ -287,21 +363,21 @@ def _check(arguments: list[str], variables: Mapping[str, str]) -> tuple[int, str
     return ran.returncode, ran.stdout + ran.stderr
 
 
-def _is_public(path: Path) -> bool:
-    return path.exists() and bool(path.stat().st_mode & 0o004)
-
-
 def _pip(environment: Path, arguments: list[str]) -> tuple[int, str]:
     packages = environment / "lib/python3.11/site-packages"
     if not (packages / "pip/__main__.py").exists():
         return 1, "No module named pip"
     if "--no-index" in arguments:
         (wheel,) = Path(arguments[arguments.index("--find-links") + 1]).glob("*.whl")
-        assert zipfile.is_zipfile(wheel)
+        with zipfile.ZipFile(wheel) as archive:
+            archive.extractall(packages)
         (packages / f"kvraft-{wheel.name.split('-')[1]}.dist-info").mkdir()
         (environment / "bin/kvraft").touch()
     else:
         assert any(packages.glob("kvraft-*")), "pip would download another package of this name"
+        for flag in (each for each in arguments if each.startswith("--constraint=")):
+            for pin in Path(flag.partition("=")[2]).read_text().split():
+                (packages / f"{pin.replace('==', '-')}.dist-info").mkdir(exist_ok=True)
         for extra in re.findall(r"\w+", arguments[-1])[1:]:
             (packages / _PACKAGES[extra]).mkdir(exist_ok=True)
     return 0, ""

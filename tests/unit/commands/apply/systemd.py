@@ -15,7 +15,7 @@ EXIT_USAGE, EXIT_UNAVAILABLE = 2, 3
 @dataclass(frozen=True)
 class Process:
     unit: str
-    """The text that systemd had loaded."""
+    """The text that systemd had loaded, with that of the drop-ins."""
     version: str
     files: dict[str, bytes]
     """By their path in /etc/kvraft."""
@@ -50,6 +50,13 @@ class Systemd:
                 return 0, "no" if self._text(unit) == self._stored(unit) else "yes"
             case ["show", "--property=SupplementaryGroups", "--value"]:
                 return 0, " ".join(re.findall("(?m)^SupplementaryGroups=(.*)", self._text(unit) or ""))
+            case ["show", "--property=Environment", "--value"]:
+                return 0, " ".join(re.findall("(?m)^Environment=(.*)", self._text(unit) or ""))
+            case ["show", "--property=EnvironmentFiles", "--value"]:
+                files = re.findall("(?m)^EnvironmentFile=(-?)(.*)", self._text(unit) or "")
+                return 0, "\n".join(
+                    f"{path} (ignore_errors={'yes' if dash else 'no'})" for dash, path in files
+                )
             case ["show", _]:
                 active, sub = self._state(unit)
                 file = "enabled" if unit in self.enabled else "disabled" if self._text(unit) else ""
@@ -120,4 +127,5 @@ class Systemd:
 
     def _stored(self, unit: str) -> str | None:
         file = self._directory / unit
-        return file.read_text() if file.exists() else None
+        drop_ins = sorted(self._directory.glob(f"{unit}.d/*.conf"))
+        return "".join(each.read_text() for each in (file, *drop_ins)) if file.exists() else None

@@ -9,16 +9,14 @@ import stat
 from pathlib import Path
 from unittest.mock import AsyncMock
 
-import click
 import pytest
 
 from kvraft.api.invitation import Invitation
+from kvraft.commands import init_command
 from kvraft.commands.apply.agent.permissions import Permissions, find_wrong
-from kvraft.commands.init import command as init_command
 from kvraft.commands.init import files
 from kvraft.commands.init.additions import Existing, settings_of
 from kvraft.commands.init.deployment import Address, Node
-from kvraft.commands.main import main
 from kvraft.tls.authority import Authorities
 from kvraft.version import __version__
 from tests.unit.commands.apply.machines import Network
@@ -33,6 +31,23 @@ CREDENTIALS = "/run/credentials/kvraft-gateway.service"
 def add_push_worker(station: Workstation, host: str, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(Existing, "_push_token", AsyncMock(return_value="first"))
     kvraft("init", station.chat, "--add=push", host)
+
+
+def add_node(chat: Path, node_id: int) -> None:
+    address = Address(f"10.0.0.{node_id}", 7001)
+    node = Node(
+        directory=chat / f"node{node_id}", address=address, metrics_port=0, uses_systemd=True, id=node_id
+    )
+    invitation = Invitation(
+        cluster_name="chat",
+        cluster_id=1,
+        node_id=node_id,
+        client_address=str(address),
+        peer_address=str(address.peer),
+    )
+    settings = settings_of(Existing(chat, None).nodes[0])
+    copies = {"backup.key": (chat / "backup.key").read_bytes()}
+    files.write_node(Authorities(chat), node, settings, copies, invitation=invitation.encode())
 
 
 def test_bare_machines_are_installed_and_a_second_run_changes_nothing(
@@ -138,27 +153,12 @@ def test_a_file_that_leaves_the_directory_leaves_the_machine(
 def test_endpoints_follow_the_replacement_of_all_nodes(
     installed: Workstation, network: Network, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    def add(node_id: int, model: Node) -> None:
-        address = Address(f"10.0.0.{node_id}", 7001)
-        node = Node(
-            directory=chat / f"node{node_id}", address=address, metrics_port=0, uses_systemd=True, id=node_id
-        )
-        invitation = Invitation(
-            cluster_name="chat",
-            cluster_id=1,
-            node_id=node_id,
-            client_address=str(address),
-            peer_address=str(address.peer),
-        )
-        copies = {"backup.key": (chat / "backup.key").read_bytes()}
-        files.write_node(Authorities(chat), node, settings_of(model), copies, invitation=invitation.encode())
-
     chat = installed.chat
     add_push_worker(installed, "10.0.3.1", monkeypatch)
     config = chat / "gateway/gateway.toml"
     config.write_text(config.read_text().replace('endpoints = "', '# mine\nendpoints = "balancer:7001,'))
     for old, added in ((1, 4), (2, 5), (3, 6)):
-        add(added, Existing(chat, None).nodes[0])
+        add_node(chat, added)
         network.members.add(added)
         installed.apply()
         network.members.remove(old)
@@ -173,13 +173,13 @@ def test_endpoints_follow_the_replacement_of_all_nodes(
         f'"{nodes}"'.encode() in network["10.0.3.1"].processes["kvraft-push.service"].files["push/push.toml"]
     )
     for role in ("admin", "service"):
-        assert f"KVRAFT_ENDPOINTS={nodes}\n" in (chat / role / "env").read_text()
+        assert f"KVRAFT_ENDPOINTS={nodes}\n" in (chat / role / "endpoints").read_text()
 
 
 def test_an_upgrade_and_its_rollback_switch_the_software_and_the_units(
     new: Workstation, network: Network
 ) -> None:
-    unit = "[Service]\nUser=kvraft\nReadWritePaths=-/mnt/backups\n"
+    unit = "[Service]\nUser=kvraft\n"
     old = new.wheels("0.9.0", {"commands/init/kvraft.service": unit, "machine/features.py": "LATEST = 8\n"})
     config = new.chat / "node1/kvraft.toml"
     config.write_text(config.read_text().replace("/mnt/backups", "/srv/backups"))
@@ -187,9 +187,9 @@ def test_an_upgrade_and_its_rollback_switch_the_software_and_the_units(
     packaged = (new.chat / "node1/kvraft.service").read_text()
     network.feature_level = 8
     for wheels, version, text in (
-        (old, "0.9.0", unit.replace("-/mnt/backups", '"-/srv/backups"')),
+        (old, "0.9.0", unit),
         (new.wheels(), __version__, packaged),
-        (old, "0.9.0", unit.replace("-/mnt/backups", '"-/srv/backups"')),
+        (old, "0.9.0", unit),
     ):
         assert "node3/kvraft.service was edited, so it stays" in new.apply("--wheels", wheels)
         first, third = (network[NODES[each]].processes["kvraft.service"] for each in (0, 2))
@@ -242,7 +242,7 @@ def test_wrong_owners_and_modes_are_repaired(installed: Workstation, network: Ne
     for path, (mode, _) in modes.items():
         path.chmod(mode)
     shared = node.path("/etc/kvraft/tls/server.pem")
-    node.in_own_group.add(shared)
+    node.groups[shared] = "kvraft"
     owners = {"kvraft.toml": "root", "tls": "root", "tls/peer-key.pem": "op", "tls/server.pem": "root"}
     node.other_owners = {node.path(f"/etc/kvraft/{name}"): user for name, user in owners.items()}
     assert "would repair the owner or mode of /etc/kvraft/{backup.key," in installed.apply("--dry-run")
@@ -256,9 +256,9 @@ def test_wrong_owners_and_modes_are_repaired(installed: Workstation, network: Ne
 def test_a_file_that_its_owner_cannot_read_needs_a_repair(installed: Workstation, network: Network) -> None:
     """It does not run the command, which reads such a file as root."""
     node, files = network[NODES[0]], {"/etc/kvraft/node.env": Permissions(owner="kvraft", mode=0o600)}
-    assert find_wrong(node, files) == {}
+    assert find_wrong(node, files, []) == []
     node.path("/etc/kvraft/node.env").chmod(0o200)
-    assert find_wrong(node, files) == files
+    assert find_wrong(node, files, []) == list(files)
 
 
 def test_a_unit_that_only_root_can_read_stays_so(installed: Workstation, network: Network) -> None:
@@ -416,7 +416,6 @@ def test_a_bad_change_spares_the_last_working_gateway(installed: Workstation, ne
 
 def test_a_new_site_gets_the_software_before_its_restore(new: Workstation, network: Network) -> None:
     flags = {"wheels": new.wheels(), "ssh_user": "op", "dry_run": False}
-    with click.Context(main):
-        init_command._install(Existing(new.chat, None).nodes, new.chat, flags)
+    init_command._install(Existing(new.chat, None), flags)
     assert (network.destinations, network.starts) == ([f"op@{each}" for each in NODES], [])
     assert network[NODES[2]].path("/opt/kvraft/bin/kvraft").exists()

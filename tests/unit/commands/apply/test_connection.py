@@ -60,5 +60,5 @@ def test_a_hung_backup_mount_is_only_a_warning(tmp_path: Path, monkeypatch: pyte
     install({"test": "exec sleep 1000"}, tmp_path, monkeypatch)
     monkeypatch.setattr(storage, "_MOUNT_TIMEOUT_S", 0.01)
     assert "could not be marked" in str(
-        storage.prepare_backups(System(tmp_path), "/backups", "kvraft", "chat")
+        storage.prepare_backups(System(tmp_path), "/backups", "kvraft", [], "chat")
     )

@@ -1,79 +1,74 @@
-"""Access that an operator has granted with an ACL or with `SupplementaryGroups=`, on real files."""
+"""Access that an operator has granted with an ACL or with `SupplementaryGroups=`."""
 
 from __future__ import annotations
 
 import base64
 import errno
 import os
-import pwd
 import struct
 from pathlib import Path
 
 import pytest
 
 from kvraft.commands.apply.agent import files
-from kvraft.commands.apply.agent.permissions import Permissions, find_wrong
 from kvraft.commands.apply.agent.system import System
+from tests.unit.commands.apply.machines import Network
+from tests.unit.commands.apply.test_changes import HOOK, SECRET
+from tests.unit.commands.apply.workstation import GATEWAY, NODES, Workstation
 
 KEY = "/etc/kvraft/backup.key"
-WANTED = {KEY: Permissions(owner="nobody", mode=0o600)}
-NOBODY = pwd.getpwnam("nobody")
 ACL = "system.posix_acl_access"
-OWNER, USER, OWNING_GROUP, GROUP, MASK, OTHERS = 1, 2, 4, 8, 16, 32
+OWNER, USER, OWNING_GROUP, MASK, OTHERS = 1, 2, 4, 16, 32
 
 
-class Machine(System):
-    """All its files belong to root."""
-
-    def owner_of(self, path: Path) -> str:
-        return "root"
-
-
-@pytest.fixture
-def machine(tmp_path: Path) -> Machine:
-    machine = Machine(tmp_path)
+@pytest.mark.skipif(not hasattr(os, "setxattr"), reason="needs Linux")
+def test_a_replaced_file_keeps_its_acl(tmp_path: Path) -> None:
+    machine = System(tmp_path)
     machine.path(KEY).parent.mkdir(parents=True)
     machine.path(KEY).touch(0o600)
-    return machine
-
-
-def set_acl(path: Path, tag: int, number: int, mask: int) -> None:
-    """Grants read access, as `setfacl` does."""
-    entries = [(OWNER, 6, -1), (tag, 4, number), (OWNING_GROUP, 0, -1), (MASK, mask, -1), (OTHERS, 0, -1)]
-    if not hasattr(os, "setxattr"):
-        pytest.skip("needs Linux")
+    entries = [(OWNER, 6, -1), (USER, 4, os.getuid()), (OWNING_GROUP, 0, -1), (MASK, 4, -1), (OTHERS, 0, -1)]
     try:
-        os.setxattr(path, ACL, b"\2\0\0\0" + b"".join(struct.pack("<HHi", *each) for each in sorted(entries)))
+        os.setxattr(
+            machine.path(KEY), ACL, b"\2\0\0\0" + b"".join(struct.pack("<HHi", *it) for it in entries)
+        )
     except OSError as error:
         if error.errno != errno.ENOTSUP:
             raise
         pytest.skip("the file system has no ACLs")
-
-
-@pytest.mark.parametrize(
-    ("tag", "number", "mask", "is_readable"),
-    [
-        (USER, NOBODY.pw_uid, 4, True),
-        (GROUP, NOBODY.pw_gid, 4, True),
-        (USER, NOBODY.pw_uid, 1, False),
-        (USER, 1, 4, False),
-    ],
-)
-def test_an_acl_counts(machine: Machine, tag: int, number: int, mask: int, is_readable: bool) -> None:
-    set_acl(machine.path(KEY), tag, number, mask)
-    assert find_wrong(machine, WANTED) == ({} if is_readable else WANTED)
-
-
-def test_a_replaced_file_keeps_its_acl(machine: Machine) -> None:
-    set_acl(machine.path(KEY), USER, NOBODY.pw_uid, 4)
     before = os.getxattr(machine.path(KEY), ACL)
     upload = files.Upload(base64=base64.b64encode(b"new").decode(), mode=0o600, owner="nobody")
     files.install(machine, {KEY: upload})
     assert os.getxattr(machine.path(KEY), ACL) == before
 
 
-def test_a_supplementary_group_of_the_unit_counts(machine: Machine) -> None:
-    machine.path(KEY).chmod(0o640)
-    if (group := machine.path(KEY).stat().st_gid) != NOBODY.pw_gid:
-        assert find_wrong(machine, WANTED) == WANTED
-    assert find_wrong(machine, WANTED, ["no-such-group", str(group)]) == {}
+def test_a_key_may_belong_to_a_group_of_the_unit(installed: Workstation, network: Network) -> None:
+    machine = network[NODES[0]]
+    (key := machine.path(KEY)).chmod(0o640)
+    machine.other_owners[key], machine.groups[key] = "root", "keys"
+    assert f"would repair the owner or mode of {KEY}" in installed.apply("--dry-run")
+    machine.add_drop_in("SupplementaryGroups=keys")
+    assert installed.apply() == "Nothing to change.\n"
+
+
+def test_a_gateway_may_read_a_file_through_a_group_of_its_unit(
+    installed: Workstation, network: Network
+) -> None:
+    machine = network[GATEWAY]
+    (secret := machine.path("/etc/kvraft/hook.secret")).write_text(SECRET)
+    secret.chmod(0o640)
+    machine.other_owners[secret], machine.groups[secret] = "root", "keys"
+    installed.append("gateway/gateway.toml", HOOK.format("/etc/kvraft"))
+    machine.add_drop_in("SupplementaryGroups=keys")
+    installed.apply()
+    assert network.starts == [GATEWAY]
+
+
+def test_backups_may_be_writable_through_a_group_of_the_unit(new: Workstation, network: Network) -> None:
+    for host in NODES:
+        (backups := network[host].path("/mnt/backups")).mkdir(parents=True)
+        backups.chmod(0o770)
+        network[host].other_owners[backups], network[host].groups[backups] = "root", "backups"
+    new.edit("node1/kvraft.service", "UMask=", "SupplementaryGroups=backups\nUMask=")
+    output = new.apply("node1", "node2", "node3", "--wheels", new.wheels())
+    warned = [each.split()[0] for each in output.splitlines() if "can write to /mnt/backups" in each]
+    assert warned == ["node2", "node3"]

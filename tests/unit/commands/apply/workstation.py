@@ -71,6 +71,11 @@ class Workstation:
         for file in files:
             file.write_text(f"{file.read_text()}{line}\n")
 
+    def edit(self, name: str, old: str, new: str) -> None:
+        text = (self.chat / name).read_text()
+        assert old in text
+        (self.chat / name).write_text(text.replace(old, new))
+
     def snapshot(self, *patterns: str) -> dict[Path, tuple[int, int]]:
         """Identifies the version of each file, by default of all except the locks."""
         tops = (top for each in patterns or ("chat", "machines/*/[eouv]*") for top in self._root.glob(each))

@@ -9,7 +9,7 @@ from contextlib import ExitStack
 from dataclasses import replace
 from datetime import timedelta
 from pathlib import Path
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 import click
 
@@ -29,8 +29,12 @@ from kvraft.commands.init.deployment import (
 from kvraft.config.reader import flag, parse_value
 from kvraft.config.settings import KEYS
 from kvraft.config.values import duration, read_directory
+from kvraft.process import exit_codes
 from kvraft.process.usage import EXISTING_DIRECTORY, EXISTING_FILE, refuse
 from kvraft.restore.commands import parse_history_ids, parse_until, skip_later_option
+
+if TYPE_CHECKING:
+    from kvraft.commands.init.additions import Existing
 
 _SOURCE_FLAGS = {"source", "encryption_key", "s3_endpoint", "s3_region", "wheels"}
 _RESTORE_FLAGS = {"ssh_user", "history", "skip_later", "dry_run", *_SOURCE_FLAGS}
@@ -61,7 +65,7 @@ _HIDDEN_BY_UNIT = re.compile(r"/(home|root|run/user|tmp|var/tmp)(/|$)")
     help="Add a cell of these hosts, or one node, gateway or push worker, to the deployment in DIR. Adding a "
     "node or a push worker needs the running cluster.",
 )
-@click.option("--update-env", is_flag=True, help="With --add node: update the endpoints in DIR's env files.")
+@click.option("--update-env", is_flag=True, hidden=True, expose_value=False)  # --add node always does
 @click.option(
     "--restore",
     metavar="TIME|latest|BACKUP",
@@ -93,7 +97,7 @@ _HIDDEN_BY_UNIT = re.compile(r"/(home|root|run/user|tmp|var/tmp)(/|$)")
 @skip_later_option
 @click.option("--dry-run", is_flag=True, help="With --restore: print the plan, and stop or change nothing.")
 @click.option(
-    "--ssh-user", default="root", show_default=True, help="With --restore: the user on the machines."
+    "--ssh-user", metavar="USER", help="With --restore: the user on the machines (default: as for ssh)."
 )
 @click.option(
     "--cell",
@@ -201,17 +205,7 @@ def init(*, directory: str, add: str | None, restore: str | None, **flags: Any) 
     kvraft init rehearsal localhost:8001 --restore latest --from /mnt/backups --encryption-key backup.key
     """
     if restore is not None and add is None:
-        hosts = flags.pop("hosts")
-        count = next((n for n, each in enumerate(hosts) if each.startswith("-")), len(hosts))
-        passed = [*(f"--history={each:016x}" for each in flags["history"]), *hosts[count:]]
-        passed += [f"--skip-later={each}" for each in flags["skip_later"]]
-        try:
-            if "--dry-run" in passed:
-                raise ValueError("put --dry-run before `--`; nothing was changed")
-            run = _restore if flags["source"] is None else _restore_from
-            click.echo(run(_directory(directory), _hosts(hosts[:count]), restore, passed, flags))
-        except (ValueError, OSError) as error:
-            refuse(str(error))
+        _run_restore(directory, restore, flags)
         return
     try:
         if restore is not None:
@@ -219,7 +213,7 @@ def init(*, directory: str, add: str | None, restore: str | None, **flags: Any) 
         if not flags["hosts"]:
             raise click.UsageError("Missing argument 'HOST...'.")
         shown, addresses = _directory(directory), _hosts(flags.pop("hosts"))
-        _check_unused({*_RESTORE_FLAGS, "update_env"} if add is None else set(), "a new deployment")
+        _check_unused(_RESTORE_FLAGS if add is None else set(), "a new deployment")
         click.echo(_create(shown, addresses, flags) if add is None else _add(add, shown, addresses, flags))
     except (ValueError, OSError) as error:
         refuse(f"{error}; nothing was written")
@@ -248,8 +242,9 @@ def _create(
 def _add(kind: str, shown: Path, hosts: list[Address], flags: dict[str, Any]) -> str:
     from kvraft.commands.init.additions import Existing
     from kvraft.commands.init.instructions import Instructions
+    from kvraft.tls.authority import edit_file
 
-    of_kind = {"cell": ["cell"], "node": ["cell", "update_env"], "gateway": [], "push": ["token_days"]}
+    of_kind = {"cell": ["cell"], "node": ["cell"], "gateway": [], "push": ["token_days"]}
     allowed = {"metrics_port", *of_kind[kind]}
     _check_unused(flags.keys() - allowed, f"--add {kind}, which copies the existing settings")
     if kind != "cell" and len(hosts) > 1:
@@ -260,20 +255,42 @@ def _add(kind: str, shown: Path, hosts: list[Address], flags: dict[str, Any]) ->
     if kind == "node":
         node = existing.add_node(hosts[0], flags["cell"] or 0)
         try:
-            for report in existing.update_endpoints(node) if flags["update_env"] else ():
-                click.echo(report)
+            existing.remember_addresses()
+            for file, text in existing.endpoint_updates().items():
+                edit_file(file, text.encode())
+            for problem in existing.outdated_env_files():
+                click.echo(f"kvraft: warning: {problem}", err=True)
         except (ValueError, OSError) as error:
             click.echo(instructions.for_node(node))
-            raise click.ClickException(f"the node was added, but --update-env failed: {error}") from None
-        return instructions.for_node(node, updated_env=flags["update_env"])
+            raise click.ClickException(f"the node was added, but not to the env files: {error}") from None
+        return instructions.for_node(node)
     if kind == "push":
         return instructions.for_push_worker(existing.add_push_worker(hosts[0], flags["token_days"]))
     return instructions.for_gateway(existing.add_gateway(hosts[0]))
 
 
+def _run_restore(directory: str, what: str, flags: dict[str, Any]) -> None:
+    """Prints the result of a restore, or exits."""
+    from kvraft.commands.apply.site import FailedError, RefusedError
+
+    words = flags.pop("hosts")
+    count = next((n for n, each in enumerate(words) if each.startswith("-")), len(words))
+    passed = [*(f"--history={each:016x}" for each in flags["history"]), *words[count:]]
+    passed += [f"--skip-later={each}" for each in flags["skip_later"]]
+    try:
+        if "--dry-run" in passed:
+            raise ValueError("put --dry-run before `--`")
+        run = _restore if flags["source"] is None else _restore_from
+        click.echo(run(_directory(directory), _hosts(words[:count]), what, passed, flags))
+    except (RefusedError, ValueError, OSError) as error:
+        refuse(f"{error}\nNo data was replaced.")
+    except FailedError as error:
+        refuse(str(error), exit_codes.UNEXPECTED)
+
+
 def _restore(shown: Path, hosts: list[Address], what: str, passed: list[str], flags: dict[str, Any]) -> str:
-    from kvraft.commands.init import restoring
-    from kvraft.commands.init.additions import Existing, settings_of
+    from kvraft.commands.apply import restoring
+    from kvraft.commands.init.additions import Existing, effective_settings
     from kvraft.commands.init.instructions import Instructions
 
     if not (is_backup := bool(_BACKUP.fullmatch(what))):
@@ -281,11 +298,11 @@ def _restore(shown: Path, hosts: list[Address], what: str, passed: list[str], fl
     _check_unused(flags.keys() - {"cell", *(_RESTORE_FLAGS - _SOURCE_FLAGS)}, "--restore alone")
     if hosts:
         raise ValueError("--restore takes no HOST: it uses the addresses in DIR. For new ones, add --from")
-    nodes = Existing(shown.resolve(), None).nodes
-    source = [f"--until={what}"]
+    existing = Existing(shown.resolve(), None)
+    nodes, source = existing.nodes, [f"--until={what}"]
     if is_backup:
         path = Path(what) if nodes[0].uses_systemd else Path(what).resolve()
-        key = settings_of(nodes[0]).get("backup_key_file")
+        key = effective_settings(nodes[0].directory).get("backup_key_file")
         has_lists = any(each.startswith(("--erasures", "--accept-resurrection")) for each in passed)
         source = [
             str(path),
@@ -293,15 +310,16 @@ def _restore(shown: Path, hosts: list[Address], what: str, passed: list[str], fl
             *([] if has_lists else [f"--erasures={path.parent}"]),
         ]
     arguments, cell = [*source, *passed], flags["cell"]
-    restoring.restore(shown.resolve(), nodes, arguments, cell, flags["ssh_user"], is_dry_run=flags["dry_run"])
+    restoring.restore(existing, arguments, cell, flags["ssh_user"], is_dry_run=flags["dry_run"])
     return _DRY_RUN if flags["dry_run"] else Instructions(shown).for_restore(nodes, cell, is_backup=is_backup)
 
 
 def _restore_from(
     shown: Path, hosts: list[Address], until: str, passed: list[str], flags: dict[str, Any]
 ) -> str:
-    """Without hosts, it restores again into a deployment that it has created."""
-    from kvraft.commands.init import files, restoring
+    """Creates a deployment from another's archive. Without hosts, it restores again into such a one."""
+    from kvraft.commands.apply import restoring
+    from kvraft.commands.init import files
     from kvraft.commands.init.additions import Existing, settings_of
     from kvraft.commands.init.instructions import Instructions
     from kvraft.commands.init.new_site import Original
@@ -344,9 +362,9 @@ def _restore_from(
         if existing.nodes[0].uses_systemd:
             undo.pop_all()  # the machines get its certificates, so another attempt needs the same directory
         if flags["wheels"] is not None:
-            _install(existing.nodes, path, flags)
+            _install(existing, flags)
         arguments, is_dry_run = [*original.flags(existing.nodes), *passed], flags["dry_run"]
-        restoring.restore(path, existing.nodes, arguments, None, flags["ssh_user"], is_dry_run=is_dry_run)
+        restoring.restore(existing, arguments, None, flags["ssh_user"], is_dry_run=is_dry_run)
         if is_dry_run:
             return _DRY_RUN
         undo.pop_all()
@@ -354,14 +372,14 @@ def _restore_from(
     return Instructions(shown).for_new_site(existing.nodes, existing.gateways)
 
 
-def _install(nodes: Sequence[Node], directory: Path, flags: dict[str, Any]) -> None:
-    """Prepares new machines for a restore with `kvraft apply`, which exits if it fails."""
-    context = click.get_current_context()
-    group = context.find_root().command
-    assert isinstance(group, click.Group)
-    options = {name: flags[name] for name in ("wheels", "ssh_user", "dry_run")}
-    names = tuple(str(each.directory) for each in nodes)
-    context.invoke(group.commands["apply"], directory=directory, names=names, no_start=True, **options)
+def _install(existing: Existing, flags: dict[str, Any]) -> None:
+    """Prepares the machines of the nodes as `kvraft apply --no-start` does."""
+    from kvraft.commands.apply import applying
+    from kvraft.commands.apply.report import Report
+
+    names = [str(each.directory) for each in existing.nodes]
+    request = applying.Request(directory=existing.directory, names=names, ssh_user=flags["ssh_user"])
+    applying.install(request, Report(is_dry_run=flags["dry_run"]), flags["wheels"], timeout_s=None)
 
 
 def _check_unused(names: Set[str], mode: str) -> None:
@@ -400,7 +418,7 @@ def _location(key: str, given: str, *, uses_systemd: bool) -> str:
 def _deployment(
     directory: Path, hosts: list[Address], flags: dict[str, Any], planned: Sequence[Address]
 ) -> Deployment:
-    """Raises ValueError."""
+    """Assigns the addresses and stores of a new deployment. Raises ValueError."""
     gateway = Address(hosts[0].host, 0) if flags["gateway"] is None else Address.parse(flags["gateway"])
     uses_systemd = not is_one_machine(hosts) if flags["systemd"] is None else flags["systemd"]
     ports, first = Ports(uses_systemd=uses_systemd, planned=planned), flags["metrics_port"]
@@ -465,7 +483,7 @@ def _issuer(cluster_name: str, flags: dict[str, Any]) -> dict[str, Any] | None:
 
 
 def _key_set(path: Path) -> str:
-    """Raises ValueError, OSError."""
+    """Returns the public keys in a JSON Web Key Set. Raises ValueError, OSError."""
     from kvraft.rpc.auth import jwks
 
     text = text_files.read_text(path, text_files.KEYS_BYTES_MAX)
