@@ -16,7 +16,7 @@ OWN = ["--node-id=1", "--cluster-name=chat", "--data-dir=/data", "--initial-memb
 
 def config_of(*flags: str) -> ServerConfig:
     with serve.make_context("serve", [*OWN, *flags]) as context:
-        return read_flags(ServerConfig, context.params)[0]
+        return read_flags(ServerConfig, context.params)
 
 
 @pytest.mark.parametrize(
