@@ -1,4 +1,4 @@
-"""Message compression with gzip and deflate."""
+"""Decompresses received messages. A node sends none that is compressed."""
 
 from __future__ import annotations
 
@@ -15,11 +15,6 @@ from kvraft.transport.limits import SMALL_MESSAGE_BYTES
 IDENTITY = b"identity"
 WINDOW_BITS = {b"gzip": 16 + zlib.MAX_WBITS, b"deflate": zlib.MAX_WBITS}
 """The zlib format of each supported `grpc-encoding`."""
-
-
-def compress(message: bytes, encoding: bytes) -> bytes:
-    """Compresses a message at the fastest level."""
-    return zlib.compress(message, 1, WINDOW_BITS[encoding])
 
 
 async def decompress(message: bytes, encoding: bytes, size_max: int) -> bytes:

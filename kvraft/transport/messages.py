@@ -243,17 +243,14 @@ class Messages:
         self._connection.flush(at_once)
         return True
 
-    def _queue(self, message: Any, encoding: bytes = compression.IDENTITY) -> None:
+    def _queue(self, message: Any) -> None:
         """Encodes a message, and schedules a flush. The caller applies backpressure with `_drain`."""
         data = message if self._encode is None else self._encode(message)
         try:
             self._check_size("Sent", len(data))
         except StatusError as error:
             self._fail(error)
-        if encoding == compression.IDENTITY:
-            self._stream.send_message(data)
-        else:
-            self._stream.send_message(compression.compress(data, encoding), True)
+        self._stream.send_message(data)
         self._connection.flush_soon()
 
     async def _drain(self) -> None:

@@ -26,7 +26,6 @@ class RequestHead(grpc.HandlerCallDetails):
         self.method = found.get(b":path", b"").decode(errors="replace")
         self.invocation_metadata: tuple[tuple[str, str | bytes], ...] = ()
         self.encoding = found.get(b"grpc-encoding", compression.IDENTITY)
-        self.accepted_encodings = found.get(b"grpc-accept-encoding", b"")
         self.refusal = _refusal(found, self.encoding)
         """The whole response, if the request is not valid gRPC."""
         try:

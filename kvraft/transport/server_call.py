@@ -16,7 +16,7 @@ import grpc
 import grpc.aio
 import structlog
 
-from kvraft.transport import compression, fields
+from kvraft.transport import fields
 from kvraft.transport.connection import Connection
 from kvraft.transport.fields import Metadata, Pair, StatusError
 from kvraft.transport.interfaces import OnEnded
@@ -29,7 +29,6 @@ REFUSAL_DELAY_S = 0.02
 the status with an internal error, and the caller loses the reason and whether anything was applied."""
 
 _log = structlog.get_logger(__name__)
-_ENCODINGS = {grpc.Compression.Gzip: b"gzip", grpc.Compression.Deflate: b"deflate"}
 
 
 class ServerCall(Messages):
@@ -42,9 +41,7 @@ class ServerCall(Messages):
         "_has_headers",
         "_has_status",
         "_head",
-        "_is_next_plain",
         "_peer",
-        "_response_encoding",
         "_task",
         "_trailers",
     )
@@ -58,8 +55,7 @@ class ServerCall(Messages):
         self._peer = peer
         self._auth_context = auth_context
         self._encoding = head.encoding
-        self._response_encoding = compression.IDENTITY
-        self._is_next_plain = self._has_headers = self._has_status = False
+        self._has_headers = self._has_status = False
         self._code, self._details = grpc.StatusCode.OK, ""
         self._trailers: tuple[Pair, ...] = ()
         self._task: asyncio.Task[None] | None = None
@@ -149,8 +145,7 @@ class ServerCall(Messages):
         if self._stream.is_finished:
             raise asyncio.CancelledError
         self._send_headers(())
-        self._queue(response, compression.IDENTITY if self._is_next_plain else self._response_encoding)
-        self._is_next_plain = False
+        self._queue(response)
 
     def _send_headers(self, metadata: Metadata) -> None:
         if self._has_headers:
@@ -158,8 +153,6 @@ class ServerCall(Messages):
         # First, so that invalid metadata raises while a Trailers-Only response is still possible.
         extra = list(fields.encode_metadata(metadata))
         self._has_headers = True
-        if self._response_encoding != compression.IDENTITY:
-            extra.append((b"grpc-encoding", self._response_encoding))
         headers = Fields((*fields.RESPONSE_PAIRS, *extra)) if extra else fields.RESPONSE_HEADERS
         self._stream.send_headers(headers)
 
@@ -228,12 +221,3 @@ class ServerCall(Messages):
     def set_trailing_metadata(self, metadata: Metadata) -> None:
         """Raises ValueError for invalid metadata, while the call can still fail with a status."""
         self._trailers = tuple(fields.encode_metadata(metadata))
-
-    def set_compression(self, algorithm: grpc.Compression) -> None:
-        """Compresses the responses if the client accepts the algorithm. Must precede the headers."""
-        encoding = _ENCODINGS.get(algorithm, compression.IDENTITY)
-        if not self._has_headers and encoding in self._head.accepted_encodings.replace(b" ", b"").split(b","):
-            self._response_encoding = encoding
-
-    def disable_next_message_compression(self) -> None:
-        self._is_next_plain = True

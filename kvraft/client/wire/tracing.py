@@ -60,8 +60,8 @@ class _PassedOn(Span):
         return self._parent
 
 
-class _Unrecorded(Span):
-    """A span that the application does not record."""
+class _Local(Span):
+    """A span of this process, whose context is passed on unchanged."""
 
     def __init__(self, span: trace.Span) -> None:
         self._span = span
@@ -76,7 +76,7 @@ class _Unrecorded(Span):
         return traces.parent_of(headers)
 
 
-class _Recorded(_Unrecorded):
+class _Recorded(_Local):
     """The call's own span."""
 
     def sent_to(self, address: str) -> None:
@@ -110,7 +110,7 @@ def begin(name: str) -> Span | None:
     if trace is None or not (context := (current := trace.get_current_span()).get_span_context()).is_valid:
         return None
     if not context.trace_flags.sampled:
-        return _Unrecorded(current)
+        return _Local(current)
     if not (current.is_recording() or context.is_remote):
         return None  # it has ended, and a task that outlives it, such as a lease's, would extend it forever
     return _Recorded(

@@ -43,9 +43,6 @@ class Service:
         calls.flush()
 
     async def unary(self, request, context):
-        if request.response_compressed.value:
-            context.set_compression(grpc.Compression.Gzip)
-            await context.send_initial_metadata(())  # otherwise grpc.aio does not compress
         await _echo_metadata(context)
         await _check_compression(request, context)
         await _echo_status(request, context)
@@ -67,11 +64,7 @@ class Service:
         return messages.UploadResult(aggregated_payload_size=size)
 
     async def download(self, request, context):
-        if any(part.compressed.value for part in request.response_parameters):
-            context.set_compression(grpc.Compression.Gzip)
         for part in request.response_parameters:
-            if not part.compressed.value:
-                context.disable_next_message_compression()
             yield response(part.size)
 
     async def duplex(self, requests, context):

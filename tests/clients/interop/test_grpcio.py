@@ -110,22 +110,6 @@ async def client_compressed_streaming(link):
     assert result.aggregated_payload_size == 73_086
 
 
-async def server_compressed_unary(link):
-    for is_compressed in (True, False):
-        call = link.stub.UnaryCall(large_request(response_compressed={"value": is_compressed}))
-        assert await call == response(LARGE_RESPONSE)
-        assert link.client == "grpcio" or call.was_compressed == is_compressed
-
-
-async def server_compressed_streaming(link):
-    parts = [{"size": 31_415, "compressed": YES}, {"size": 92_653}]
-    call = link.stub.StreamingOutputCall(messages.Download(response_parameters=parts))
-    for part in parts:
-        assert await call.read() == response(part["size"])
-        assert link.client == "grpcio" or call.was_compressed == ("compressed" in part)
-    assert await call.read() is grpc.aio.EOF
-
-
 async def client_streaming(link):
     requests = [messages.Upload(payload={"body": bytes(size)}) for size in REQUEST_SIZES]
     assert (await link.stub.StreamingInputCall(requests)).aggregated_payload_size == 74_922
@@ -210,8 +194,6 @@ CASES = [
     empty_unary,
     large_unary,
     concurrent_large_unary,
-    server_compressed_unary,
-    server_compressed_streaming,
     client_streaming,
     server_streaming,
     ping_pong,

@@ -162,20 +162,6 @@ async def test_a_stream_may_mix_compressed_and_plain_messages():
         assert response.data == message(b"one") + message(b"two")
 
 
-async def test_responses_are_compressed_only_for_a_client_that_accepts_it():
-    async with serving() as port:
-
-        @port.method
-        async def compress(requests, context):
-            context.set_compression(grpc.Compression.Gzip)
-            yield b"hello"
-
-        peer = await port.peer()
-        plain = await peer.call("compress", b"", ("grpc-accept-encoding", "deflate"))
-        compressed = await peer.call("compress", b"", ("grpc-accept-encoding", "deflate, gzip"))
-        assert (plain.data, gzip.decompress(compressed.data[5:])) == (HELLO, b"hello")
-
-
 async def test_a_compression_bomb_is_not_inflated_beyond_the_limit(monkeypatch):
     sizes = []
     inflate = compression._inflate
