@@ -155,7 +155,10 @@ class LeaderRoute:
             should_leave.set()
 
         def on_found(found: Target) -> None:
-            if found != used and not found.is_relay and not (used.is_relay and self._has_workers):
+            is_pinned = used.is_relay and self._has_workers  # leaving would count as a failed delivery
+            if is_pinned or found.is_relay:  # a relay is no better than the current route
+                return
+            if found != used:
                 should_leave.set()
 
         with (
