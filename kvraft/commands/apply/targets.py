@@ -51,7 +51,7 @@ class Kind:
     config: str
     """The name of its configuration file."""
     environment: str | None = None
-    """That of the file with its variables."""
+    """The name of its environment file, if it has one."""
 
 
 NODE = Kind(unit="kvraft.service", owner="kvraft", config="kvraft.toml", environment="node.env")
