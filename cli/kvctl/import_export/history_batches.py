@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from dataclasses import dataclass, field
 
-from kvctl.import_export.history_lines import Kind, Line
+from kvctl.import_export.history_lines import Kind, Line, direct_users
 from kvctl.import_export.history_spool import Spool
 from kvraft.api import limits
 from kvraft.v1.message_pb2 import ImportHistoryRequest
@@ -36,9 +36,8 @@ class Batch:
 
 def empty_request(conversation: str) -> ImportHistoryRequest:
     """Returns a request that only names a conversation."""
-    user_id, _, peer_id = conversation.partition("\t")
-    if peer_id:
-        return ImportHistoryRequest(user_id=user_id, peer_id=peer_id)
+    if users := direct_users(conversation):
+        return ImportHistoryRequest(user_id=users[0], peer_id=users[1])
     return ImportHistoryRequest(group_id=conversation)
 
 

@@ -15,6 +15,7 @@ from google.protobuf.message import Message
 
 from kvctl.import_export.history_batches import Batch, batches, empty_request
 from kvctl.import_export.history_former_ids import FormerIds
+from kvctl.import_export.history_lines import direct_conversation, direct_users
 from kvctl.import_export.history_order import Turn, Turns
 from kvctl.import_export.history_report import PROBLEMS, Counts, Demand, Note, Scope
 from kvctl.import_export.history_spool import Spool
@@ -122,33 +123,39 @@ class HistoryImporter:
                         await self._is_freed.wait()
                     self._room -= (batch_size := min(size, limits.IMPORT_MESSAGES_MAX))
                     turn = self._turns.take(self._users_of(conversation))
-                    tasks.create_task(self._try(step, conversation, turn, batch_size))
+                    tasks.create_task(self._run_step(step, conversation, turn, batch_size))
         except ExceptionGroup as failures:
             raise failures.exceptions[0] from None
 
     def _users_of(self, conversation: str) -> list[str]:
         """Returns the users who list a conversation, if the file names them."""
-        if "\t" in conversation:
-            return conversation.split("\t")
+        if users := direct_users(conversation):
+            return users
         line = self._spool.group_line(conversation)
         return [each.user_id for each in ImportGroupRequest.FromString(line.encoded).members] if line else []
 
-    async def _try(
+    async def _run_step(
         self, step: Callable[[str, Turn], Awaitable[None]], conversation: str, turn: Turn, batch_size: int
     ) -> None:
+        """Runs a step for a conversation, and then frees its turn and its share of the concurrency. An error
+        that concerns only this conversation is reported, and any other ends the import."""
         try:
             await step(conversation, turn)
-        except (errors.KvraftError, OSError) as error:
-            reason = error.reason if isinstance(error, errors.KvraftError) else ""
-            if isinstance(error, errors.KvraftError) and not reason.startswith(_OF_CONVERSATION):
+        except errors.KvraftError as error:
+            if not error.reason.startswith(_OF_CONVERSATION):
                 raise
-            name = conversation.replace("\t", " and ") if "\t" in conversation else f"group {conversation}"
-            self._incomplete.add(conversation)
-            self._counts.refused.append(name)
-            self._note(f"kvctl: refused: {name}: {error}{_REMEDIES.get(reason, '')}")
+            self._report_refusal(conversation, f"{error}{_REMEDIES.get(error.reason, '')}")
+        except OSError as error:
+            self._report_refusal(conversation, str(error))
         await self._turns.end(turn)
         self._room += batch_size
         self._is_freed.set()
+
+    def _report_refusal(self, conversation: str, cause: str) -> None:
+        name = " and ".join(direct_users(conversation)) or f"group {conversation}"
+        self._incomplete.add(conversation)
+        self._counts.refused.append(name)
+        self._note(f"kvctl: refused: {name}: {cause}")
 
     async def _import(self, conversation: str, turn: Turn) -> None:
         options, charged, inexact = self._options, set[Scope](), set[str]()
@@ -156,7 +163,7 @@ class HistoryImporter:
             group = ImportGroupRequest.FromString(line.encoded)
             group.update, group.validate_only = options.update, options.dry_run
             await self._write("import_group", group)
-        elif options.dry_run and "\t" not in conversation:  # a validation accepts a missing group
+        elif options.dry_run and not direct_users(conversation):  # a validation accepts a missing group
             await self._call(partial(self._client.groups.get, conversation))
         follows_conflict = False
         for batch in batches(self._spool, conversation):
@@ -224,7 +231,7 @@ class HistoryImporter:
         ]
         if not hidden:
             return
-        reverse = empty_request(f"{request.peer_id}\t{request.user_id}")
+        reverse = empty_request(direct_conversation(request.peer_id, request.user_id))
         reverse.validate_only, reverse.update = True, request.update and request.validate_only
         reverse.messages.extend(request.messages[at] for at in hidden)
         for at, outcome in zip(hidden, (await self._write("import_history", reverse)).outcomes, strict=True):
@@ -266,9 +273,10 @@ class HistoryImporter:
     async def _prune(self, conversation: str) -> None:
         """Deletes the imported messages that the file lacks. Either user of a direct conversation may be the
         only one who has a message."""
-        user_id, _, peer_id = conversation.partition("\t")
+        users = direct_users(conversation)
+        other_side = direct_conversation(*reversed(users)) if users else conversation
         deleted: set[str] = set()
-        for side in dict.fromkeys((conversation, f"{peer_id}\t{user_id}" if peer_id else conversation)):
+        for side in dict.fromkeys((conversation, other_side)):
             listing = empty_request(side)
             listing.validate_only, listing.list_after_revision = True, 0
             while True:

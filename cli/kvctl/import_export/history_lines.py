@@ -44,11 +44,21 @@ class Kind(IntEnum):
     MESSAGE = 2
 
 
+def direct_conversation(user_id: str, peer_id: str) -> str:
+    """Returns the name of two users' conversation, as the first one sees it. No ID contains a tab."""
+    return f"{user_id}\t{peer_id}"
+
+
+def direct_users(conversation: str) -> list[str]:
+    """Returns the two users of a direct conversation, or an empty list for a group."""
+    return conversation.split("\t") if "\t" in conversation else []
+
+
 class Line(NamedTuple):
     """A valid line."""
 
     conversation: str
-    """A group's ID, or two user IDs in order with a tab between them."""
+    """A group's ID, or the `direct_conversation` of two user IDs in sorted order."""
     kind: Kind
     key: str
     """What no other line of this kind and conversation has: a message's ID, or the reader."""
@@ -174,7 +184,7 @@ def _conversation(fields: Fields, user_id: str, peer_field: str) -> tuple[str, s
         raise BadLineError(f"exactly one of `{peer_field}` and `group` is required")
     if group_id:
         return _own_id("group", group_id, limits.GROUP_ID_BYTES_MAX), ""
-    return "\t".join(sorted((user_id, _user_id(peer_field, peer_id)))), peer_id
+    return direct_conversation(*sorted((user_id, _user_id(peer_field, peer_id)))), peer_id
 
 
 def _time_us(fields: Fields, zone: tzinfo | None) -> int:

@@ -9,7 +9,7 @@ from __future__ import annotations
 import sqlite3
 from collections.abc import Callable, Iterator
 
-from kvctl.import_export.history_lines import Kind, Line
+from kvctl.import_export.history_lines import Kind, Line, direct_users
 from kvctl.import_export.json_lines import BadLineError
 
 _SCHEMA = f"""
@@ -81,7 +81,7 @@ class Spool:
     def group_ids(self, is_wanted: Callable[[str], bool]) -> list[str]:
         """Returns the wanted IDs of groups."""
         rows = self._database.execute("SELECT DISTINCT conversation FROM lines")
-        return [each for (each,) in rows if "\t" not in each and is_wanted(each)]
+        return [each for (each,) in rows if not direct_users(each) and is_wanted(each)]
 
     def message_ids(self, is_wanted: Callable[[str], bool]) -> list[tuple[str, str]]:
         """Returns the wanted IDs that messages have or reply to, each after its conversation."""
