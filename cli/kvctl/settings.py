@@ -14,8 +14,7 @@ import click
 
 from kvctl.aliases import option_hint
 from kvctl.arguments.parameters import TEXT, TIMEOUT
-from kvraft.api import removed, text_files
-from kvraft.process import ignored_flags
+from kvraft.api import text_files
 from kvraft.process.usage import UserPath
 from kvraft.tls.files import TlsFiles
 
@@ -179,8 +178,6 @@ class Command(click.Command):
         settings = ctx.ensure_object(Settings)
         if settings.token_from_environment and settings.uses_admin_socket:
             settings.token_file = None  # the admin socket must work when that token is no longer valid
-        for flag in ignored_flags.given():
-            click.echo(f"kvctl: warning: {removed.notice(flag)}", err=True)
         return super().invoke(ctx)
 
 

@@ -23,5 +23,4 @@ Modules:
     exit_codes        process exit codes
     usage             command-line errors and paths
     repeated_options  options that are given twice but take one value
-    ignored_flags     accepts the flags of removed settings
 """

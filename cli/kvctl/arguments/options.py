@@ -6,6 +6,7 @@ from functools import partial
 import click
 
 from kvctl.arguments.parameters import HELD_TTL, POSITIVE
+from kvraft.api import removed
 from kvraft.config.values import seconds
 
 actor_option = partial(click.option, "--as", "actor_id", default="", metavar="ACTOR")
@@ -23,6 +24,17 @@ ignore_field_option = click.option(
 lease_id_option = partial(click.option, "--lease", "lease_id", type=POSITIVE, metavar="ID")
 through_option = partial(click.option, "--through", "through_revision", type=POSITIVE, metavar="REVISION")
 wait_option = partial(click.option, "--wait", "wait_s", type=seconds(), default=0.0)
+
+
+def ignored_flag(key: str) -> Callable[[Callable[..., None]], Callable[..., None]]:
+    """Returns the hidden flags `--KEY` and `--no-KEY` of a removed setting, which only print a warning."""
+    on, off = f"--{key}".replace("_", "-"), f"--no-{key}".replace("_", "-")
+
+    def warn(context: click.Context, _: click.Parameter, is_on: bool | None) -> None:
+        if is_on is not None and not context.resilient_parsing:
+            click.echo(f"kvctl: warning: {removed.notice(on if is_on else off)}", err=True)
+
+    return click.option(f"{on}/{off}", default=None, hidden=True, expose_value=False, callback=warn)
 
 
 def device_arguments(command: Callable[..., None]) -> Callable[..., None]:

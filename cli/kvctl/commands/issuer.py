@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
+from kvctl.arguments.options import ignored_flag
 from kvctl.arguments.parameters import operations_option
 from kvctl.cluster.connection import connect
 from kvctl.groups import CommandGroup
@@ -18,7 +19,6 @@ from kvctl.process.files import read_input_text
 from kvctl.settings import Command, Settings, pass_settings
 from kvraft.api import removed, text_files
 from kvraft.api.subjects import user_id_of
-from kvraft.process import ignored_flags
 
 if TYPE_CHECKING:
     from kvraft.client import Issuer, SyncClient
@@ -120,7 +120,7 @@ def list_(settings: Settings) -> None:
 )
 @click.option("--no-required-claims", is_flag=True, help="Remove the issuer's required claims.")
 @operations_option("100")
-@ignored_flags.accept(removed.KVCTL["issuer set"])
+@ignored_flag(*removed.KVCTL["issuer set"])
 @pass_settings
 def set_(
     settings: Settings,

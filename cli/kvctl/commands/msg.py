@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING
 import click
 
 from kvctl.arguments.consistency import consistency_option
-from kvctl.arguments.options import device_arguments, wait_option
+from kvctl.arguments.options import device_arguments, ignored_flag, wait_option
 from kvctl.arguments.parameters import POSITIVE, REVISION
 from kvctl.cluster.connection import connect
 from kvctl.commands.msg_dead import dead
@@ -28,7 +28,6 @@ from kvctl.printing.output import Columns, print_note, show, show_each
 from kvctl.settings import Command, Settings, pass_settings
 from kvctl.sharding.cells import fail_if_incomplete, reachable_pages
 from kvraft.api import removed
-from kvraft.process import ignored_flags
 
 if TYPE_CHECKING:
     from kvraft.client import Consistency, Queue
@@ -179,7 +178,7 @@ def ack(
     metavar="TEXT",
     help="Failure reason to store if the message becomes a dead letter.",
 )
-@ignored_flags.accept(removed.KVCTL["msg nack"])
+@ignored_flag(*removed.KVCTL["msg nack"])
 @_EPOCH
 @pass_settings
 def nack(

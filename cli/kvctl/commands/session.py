@@ -9,7 +9,7 @@ import click
 
 from kvctl.arguments.consistency import consistency_option
 from kvctl.arguments.encoding import to_cell
-from kvctl.arguments.options import device_arguments, lease_id_option
+from kvctl.arguments.options import device_arguments, ignored_flag, lease_id_option
 from kvctl.arguments.parameters import BYTES, POSITIVE
 from kvctl.cluster.connection import connect
 from kvctl.commands.device import warn_of_unknown_login
@@ -19,7 +19,6 @@ from kvctl.printing.output import Columns, Table, show, show_each
 from kvctl.settings import Command, Settings, pass_settings
 from kvctl.sharding.cells import fail_if_incomplete, reachable_pages
 from kvraft.api import removed
-from kvraft.process import ignored_flags
 
 if TYPE_CHECKING:
     from kvraft.client import Consistency, Session, SessionEvent
@@ -123,7 +122,7 @@ def close(settings: Settings, *, user_id: str, device_id: str, epoch: int) -> No
 @session.command(cls=Command)
 @click.argument("user_id", metavar="USER")
 @click.argument("device_id", metavar="[DEVICE]", default="")
-@ignored_flags.accept(removed.KVCTL["session revoke"])
+@ignored_flag(*removed.KVCTL["session revoke"])
 @pass_settings
 def revoke(settings: Settings, *, user_id: str, device_id: str) -> None:
     """Log out one or all of a user's devices.
