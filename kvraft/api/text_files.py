@@ -140,11 +140,10 @@ def parse_toml(text: str) -> dict[str, Any]:
         try:
             table = tomllib.loads(text)
         except tomllib.TOMLDecodeError as error:
-            cause, _, position = str(error).rpartition(" (at ")
-            number = (
-                match[1] if (match := re.match(r"line (\d+)", position)) else text.rstrip().count("\n") + 1
-            )
-            raise ValueError(f"line {number}: invalid TOML: {cause}") from None
+            match = re.search(r"\(at line (\d+), (column \d+)\)$", str(error))  # otherwise at the end
+            number, column = match.groups() if match else (text.rstrip().count("\n") + 1, "its end")
+            cause = str(error).rpartition(" (at ")[0]
+            raise ValueError(f"line {number}: invalid TOML: {cause}, at {column}") from None
         level: list[Any] = [table]
         for _ in range(DEPTH_MAX):  # dotted keys nest without recursion
             containers = (each.values() if isinstance(each, dict) else each for each in level)

@@ -30,6 +30,7 @@ from kvraft.process.logs import LogFormat, LogLevel
 SettingsT = TypeVar("SettingsT", bound="BaseSettings")
 Keys = Collection[str]
 
+_TOML_TYPES = {str: "string", int: "integer", float: "float", bool: "boolean", list: "array", dict: "table"}
 LOG_LEVEL = one_of(get_args(LogLevel), "LEVEL")
 LOG_FORMAT = one_of(get_args(LogFormat), "FORMAT")
 
@@ -216,10 +217,11 @@ class Found:
 
 def parse_value(kind: Kind, value: Any, source: Place | str) -> Any:
     """Returns a value from a file, a variable or a flag. Raises ConfigError."""
+    if isinstance(source, Place) and type(value) not in kind.toml_types:
+        found = _TOML_TYPES.get(type(value), "date or time")
+        raise ConfigError(f"{source} must be {kind.allowed}, not a TOML {found}")
     try:
         if isinstance(source, Place):
-            if type(value) not in kind.toml_types:
-                raise ValueError(value)
             if kind.read_tables is not None:
                 return kind.read_tables(value, source)
             if kind.name == "FILE" and value and not value.startswith("~"):

@@ -131,6 +131,8 @@ def test_a_refusal_names_the_variable_or_flag_but_not_a_misplaced_secret(site: S
         ("\n\nlog.level = 1", "line 3: log is an unknown key"),
         ('backup_command = "a [log]"\n[log]\nlevel = 1', "line 2: log is an unknown key"),
         ("\nnode_id = ", "line 2: invalid TOML"),
+        ("\nnode_id =\xa01\n", "line 2: invalid TOML: Invalid value, at column 10"),
+        ('\ninsecure = "true"', "line 2: insecure must be true or false, not a TOML string"),
         ("\ninitial_members = [\n{ id = 1 },\n\n", "line 3: invalid TOML"),
         (
             'client_address = "a:1"\n[[initial_members]]\nid = 1\nclient_address = "a:1"\n'
