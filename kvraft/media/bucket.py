@@ -139,7 +139,7 @@ class Bucket:
 
     def put_in_parts(self, name: str, chunks: Iterable[bytes], part_bytes: int) -> None:
         """Stores an object with a multipart upload. It appears only when it is complete. Also raises what
-        `chunks` raises."""
+        `chunks` raises. It runs an event loop, so the calling thread must have none."""
         source, is_new = _Source(chunks), self._size_of(name) is None
 
         def upload() -> None:
@@ -310,7 +310,7 @@ class _Source:
 
 def _slow_timeout_s(size_bytes: int) -> float:
     """Returns the timeout of an upload on a slow link, in few steps, because each needs its own client."""
-    return max(SLOW_TIMEOUT_S, 1 << (size_bytes // _UPLOAD_BYTES_PER_S_MIN).bit_length())
+    return max(SLOW_TIMEOUT_S, 1 << ((size_bytes - 1) // _UPLOAD_BYTES_PER_S_MIN).bit_length())
 
 
 @contextlib.contextmanager

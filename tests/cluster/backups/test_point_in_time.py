@@ -907,8 +907,8 @@ backup_key_file = "{tmp_path / "key"}"
 
         large = [os.urandom(1 << 20)] * 18  # more than one part
         with pytest.raises(LookupError):
-            store.write("other/failed", failing())
-        store.write("other/large", large)
+            await asyncio.to_thread(store.write, "other/failed", failing())
+        await asyncio.to_thread(store.write, "other/large", large)
         assert list(store.listing("other")) == ["other/large"]
         assert store.local_path("other/large", tmp_path / "download").read_bytes() == b"".join(large)
         store.delete("other/large")

@@ -219,3 +219,11 @@ def test_uploads_on_a_slow_link_have_the_long_timeout_until_one_is_quick(
     left = fail(bucket, "PUT", "hang")
     asyncio.run(media.put(STORE_ID, NAME, 3, DATA))
     assert left == []
+
+
+def test_a_part_whose_connection_hangs_is_sent_again(bucket: Bucket, store: archive.Store, scale) -> None:
+    scale(SLOW_TIMEOUT_S=0, _UPLOAD_BYTES_PER_S_MIN=200_000)  # 1 s for the 2 parts in flight
+    left = fail(bucket, "partNumber=2", "hang")
+    store.write("file", CHUNKS)
+    assert left == []
+    assert bucket.objects == {KEY: DATA}
