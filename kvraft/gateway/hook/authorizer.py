@@ -83,8 +83,10 @@ class Authorizer:
         self.webhook = Webhook(settings)
         self._is_open_on_outage = settings.hook_fail_open_on_outage
         self._prober: asyncio.Task[None] | None = None
-        self._probes = 0
-        """The number of probes sent since the back end's last response. All but the last have timed out."""
+        self._responses = 0
+        """How many requests to the back end have ended other than by a timeout."""
+        self._responses_at_hang: int | None = None
+        """`_responses` when a probe timed out without any response meanwhile; None if none has."""
         self._next_probe: asyncio.Future[NoDecision | None] | None = None
         """The result of the probe in flight, if a request waits for it."""
         self._rate_limits = _Cache[Pace | None]()
@@ -183,7 +185,7 @@ class Authorizer:
             return refusal
         approvals = self._approvals  # a reload also discards the approvals that are pending
         try:
-            if self._probes > 1 and not action.is_scheduled:
+            if self._hangs and not action.is_scheduled:
                 raise TimedOut("the last probe has timed out")
             if self.pending >= PENDING_MAX:
                 raise NoDecision(f"{PENDING_MAX:,} decisions are pending")
@@ -211,7 +213,7 @@ class Authorizer:
 
     async def _is_outage(self) -> bool:
         """Returns whether a probe also fails. Concurrent callers share one."""
-        if self._probes > 1:
+        if self._hangs:
             return True
         if self._next_probe is None:
             self._next_probe = asyncio.get_running_loop().create_future()
@@ -224,25 +226,33 @@ class Authorizer:
         if self._prober is None:
             self._prober = asyncio.create_task(self._probe())
 
+    @property
+    def _hangs(self) -> bool:
+        """Whether a probe has timed out, and the back end has not responded since that was sent."""
+        return self._responses_at_hang == self._responses
+
     async def _probe(self) -> None:
-        """Sends probes until the back end responds. A user's request may stall or crash a handler that works,
-        so only the failure of a request that no user has written shows an outage."""
+        """Sends one probe after another until the back end responds to any request."""
+        responses_before = self._responses
         try:
-            while True:
-                self._probes += 1
-                request = SendMessageRequest(message={"message_id": uuid.uuid4().hex})
-                failure = None
-                try:
-                    await self._ask("", Action("probe", (), ""), request, b"")
-                except NoDecision as error:
-                    failure = error
-                if self._next_probe is not None:
-                    self._next_probe.set_result(failure)
-                    self._next_probe = None
-                if not self._probes:
-                    return
+            await self._send_probe()
+            while self._responses == responses_before:
+                self._responses_at_hang = responses_before
+                await self._send_probe()
         finally:
-            self._prober, self._probes = None, 0
+            self._prober = self._responses_at_hang = None
+
+    async def _send_probe(self) -> None:
+        """Sends a request that no user has written, and passes its failure or None to `_is_outage`. A user's
+        request may stall or crash a handler that works, so its failure shows no outage."""
+        request, failure = SendMessageRequest(message={"message_id": uuid.uuid4().hex}), None
+        try:
+            await self._ask("", Action("probe", (), ""), request, b"")
+        except NoDecision as error:
+            failure = error
+        if self._next_probe is not None:
+            self._next_probe.set_result(failure)
+            self._next_probe = None
 
     async def _ask(self, user_id: str, action: Action, request: Message, place: bytes) -> Decision:
         began_s = time.perf_counter()
@@ -252,12 +262,12 @@ class Authorizer:
             decision = await self.webhook.ask(user_id, action, request, place)
         except NoDecision as error:
             if not isinstance(error, TimedOut):
-                self._probes = 0
+                self._responses += 1
             elif self._is_open_on_outage:
                 self._start_probing()
             raise
         else:
-            self._probes = 0
+            self._responses += 1
             return decision
         finally:
             self.seconds.note(time.perf_counter() - began_s)
