@@ -51,7 +51,10 @@ class Node:
             "first_unacknowledged": self._sequence,
         }
         batch = WriteBatch(request_id=number, commands=commands)
-        write, _ = pipeline_requests.write_command(batch, self.state)
+        builder = pipeline_requests.ListBuilder(batch)
+        while not builder.step(self.state):
+            pass
+        write, _ = builder.result()
         result = self._apply(write.command).result
         assert isinstance(result, ListResult), result
         assert not any(isinstance(answer.result, Failed) for answer in result.answers), result

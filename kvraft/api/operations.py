@@ -27,8 +27,10 @@ from kvraft.v1 import operation_pb2
 _OF_NODES = (operation_pb2.RESOURCE_NODE, operation_pb2.RESOURCE_STREAM)
 
 
-def _is_audited(row: operation_pb2.Operation, *, changes_state: bool) -> bool:
-    """Returns whether a row is of what operates the cluster, or reads all of its data."""
+def _is_audited(name: str, row: operation_pb2.Operation, *, changes_state: bool) -> bool:
+    """Returns whether the node audits an operation: it changes the cluster, or reads all of its data."""
+    if name in ("UpdateQuotas", "UpdateLifetimePolicy"):
+        return False  # the command writes the entry, also if a Pipeline carries it
     operates = row.resource == operation_pb2.RESOURCE_CLUSTER and row.access == operation_pb2.ACCESS_ADMIN
     return row.resource == operation_pb2.RESOURCE_ALL_DATA or (operates and changes_state)
 
@@ -58,8 +60,8 @@ class Operation:
     stores: bool = False
     """Whether it can add data, even if it may do so from the disk reserve."""
     is_audited: bool = False
-    """Whether an audit entry is written before it runs. Auth changes and erasures write their own entry
-    atomically with the change."""
+    """Whether an audit entry is written before it runs. Changes of auth, quotas and policies, and
+    erasures, write their own entry atomically with the change."""
     actors: tuple[str, ...] = ()
     """Request fields that identify the acting user."""
     parties: tuple[str, ...] = ()
@@ -168,7 +170,7 @@ def _operation(
         is_repeatable=is_repeatable,
         is_limited=row.space != operation_pb2.SPACE_FREES and row.resource not in _OF_NODES,
         stores=row.space in (operation_pb2.SPACE_GROWS, operation_pb2.SPACE_PROTECTS),
-        is_audited=_is_audited(row, changes_state=changes_state),
+        is_audited=_is_audited(name, row, changes_state=changes_state),
         actors=tuple(row.actor),
         parties=tuple(row.party),
         since=row.since,

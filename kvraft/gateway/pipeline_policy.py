@@ -21,7 +21,7 @@ from kvraft.proxy.policy import Allowance
 from kvraft.proxy.problems import as_node
 from kvraft.v1 import user_data_pb2
 from kvraft.v1.pipeline_pb2 import PipelineRequest, PipelineResponse, ReadBatch, WriteBatch, WriteCommand
-from kvraft.wire.status import code_number
+from kvraft.wire.status import fill_error
 
 
 async def refusal(allowance: Allowance, batch: bytes) -> bytes | None:
@@ -49,10 +49,8 @@ async def refusal(allowance: Allowance, batch: bytes) -> bytes | None:
 
 def _response(batch: bytes, failure: RequestError, field: str) -> bytes:
     response = PipelineResponse(tag=integer_field(batch, PipelineRequest.TAG_FIELD_NUMBER))
-    response.error.code = code_number(failure.reason)
-    response.error.reason = failure.reason.name
-    response.error.retry_after_ms = failure.retry_after_ms or 0
-    response.error.message, response.error.field = str(failure), field
+    fill_error(response.error, failure)
+    response.error.field = field
     return response.SerializeToString()
 
 

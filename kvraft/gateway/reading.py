@@ -32,10 +32,6 @@ _WELL_KNOWN_LENGTH_MAX = 256
 """Of a time, duration or field mask: protobuf parses these strings character by character."""
 _BASE64 = re.compile(r"[A-Za-z0-9+/_-]*+={0,2}")
 """In both of its alphabets."""
-_EVERY_KEY = (
-    'DeleteRange requires a range; to delete every key, pass an empty one: {"range": {}}, or '
-    "`range.prefix=` in a query"
-)
 _SHAPES_MAX = 1_024
 
 MessageT = TypeVar("MessageT", bound=Message)
@@ -155,8 +151,6 @@ def _check(message: Descriptor, found: object, name: str, depth: int = 0) -> Non
         known.add(field.name)
         for part in value if field.is_repeated and isinstance(value, list) else [value]:
             _check_value(field, part, depth)
-    if message is kv_pb2.DeleteRangeRequest.DESCRIPTOR and found.get("range") is None:
-        raise invalid(_EVERY_KEY)
 
 
 def _check_value(field: FieldDescriptor, value: object, depth: int) -> None:

@@ -64,8 +64,9 @@ cdef enum:
     MultiplexResponse_Event_is_ephemeral=10
     OutboxEntry_source=1, OutboxEntry_destination=2, OutboxEntry_seq=3, OutboxEntry_effect=4
     OutboxEntry_is_urgent=5, OutboxEntry_previous_seq=6
-    PipelineResponse_results=3
+    PipelineResponse_results=3, PipelineResponse_values=4
     PutCommand_key=1, PutCommand_value=2, PutCommand_return_previous=3, PutCommand_lease_id=4
+    ReadResult_kv=1
     Receipt_user_id=1, Receipt_device_id=2, Receipt_message_ids=3, Receipt_acknowledge_time=4
     ReceiveEvent_attachment_id=1, ReceiveEvent_delivery=3, ReceiveEvent_ack_confirmed=4
     ReceiveEvent_AckConfirmed_ack_floor=1, ReceiveEvent_AckConfirmed_seqs=2
@@ -73,7 +74,7 @@ cdef enum:
     ResponseHeader_revision=5
     SendMessageRequest_message=1, SendMessageRequest_view=7, SendMessageRequest_keep_history=9
     SendMessageRequest_copy_to_sender=10, SendMessageRequest_first_receipt_only=13
-    SendMessageResponse_header=1, SendMessageResponse_accept_time=2, SendMessageResponse_duplicate=3
+    SendMessageResponse_accept_time=2, SendMessageResponse_duplicate=3
     StoredAnswer_revision=1, StoredAnswer_user_data=23, StoredAnswer_send=24
     Timestamp_seconds=1, Timestamp_nanos=2
     Unread_count=1, Unread_read_revision=2

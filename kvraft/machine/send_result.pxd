@@ -28,6 +28,6 @@ cdef class SendResult:
     @cython.locals(first=_Device)
     cpdef int64_t work(self) except -1
     cdef _Head _head(self)
-    cpdef write_for_sender(self, Writer writer, bytes header_fields=*)
+    cpdef bytes response(self, request)
 
 cpdef SendResult accepted(int64_t outcome, int64_t revision, int64_t accept_ms, int64_t queued_devices)

@@ -37,6 +37,7 @@ class _Device:
 
 
 _HEAD, _DEVICE = Layout(_Head, "<?BQQI"), Layout(_Device, "<?QB")
+_SERVICE_VIEW = message_pb2.SEND_VIEW_SERVICE
 
 
 @dataclass
@@ -82,31 +83,24 @@ class SendResult:
     def accept_ms(self) -> int:
         return self._head().accept_ms
 
-    def write_for_sender(self, writer: Writer, header_fields: bytes = b"") -> int:
-        """Like `fill_for_sender`, but writes the fields of the SendMessageResponse in encoded form.
-        `header_fields` is an encoded ResponseHeader without a revision."""
-        head = self._head()
-        header = writer.begin(fields.SendMessageResponse_header)
-        writer.fields(header_fields)
-        writer.integer(fields.ResponseHeader_revision, head.revision)
-        writer.end(header)
+    def response(self, request: message_pb2.SendMessageRequest) -> bytes:
+        """Returns the encoded SendMessageResponse in the requested view, without a header. Only the service
+        view may reveal a block."""
+        head, writer = self._head(), Writer()
         writer.timestamp(fields.SendMessageResponse_accept_time, head.accept_ms)
         writer.integer(fields.SendMessageResponse_duplicate, head.is_duplicate)
-        return head.revision
+        if request.view == _SERVICE_VIEW:
+            writer.fields(self.details(request.message.user_id).SerializeToString())
+        elif (message := request.message).silent and message.user_id:
+            # A silent message has no history, so its sender must learn of a full queue.
+            full = [each for each in self.details(message.user_id).device_results if each.queue_full]
+            writer.fields(message_pb2.SendMessageResponse(device_results=full).SerializeToString())
+        return writer.take()
 
-    def fill_for_sender(self, response: message_pb2.SendMessageResponse) -> int:
-        """Fills in the sender's view, which must not reveal a block. Returns the message's revision."""
-        head = self._head()
-        response.header.revision = head.revision
-        time = response.accept_time
-        time.seconds, time.nanos = head.accept_ms // 1_000, head.accept_ms % 1_000 * 1_000_000
-        if head.is_duplicate:
-            response.duplicate = True
-        return head.revision
-
-    def fill_for_service(self, response: message_pb2.SendMessageResponse, user_id: str = "") -> int:
-        """Fills in all fields and returns the revision. `user_id` is the recipient of a direct message."""
+    def details(self, user_id: str = "") -> message_pb2.SendMessageResponse:
+        """Returns the fields of the service view. `user_id` is the recipient of a direct message."""
         packed, at, head = self.packed, _HEAD.size, self._head()
+        response = message_pb2.SendMessageResponse()
         response.outcome, response.queued_devices = head.outcome, head.queued_devices  # type: ignore[assignment]
         while at < len(packed):
             device = _DEVICE.decode(packed[at : at + _DEVICE.size])
@@ -118,7 +112,7 @@ class SendResult:
             response.device_results.add(
                 user_id=member_id or user_id, device_id=device_id, seq=device.seq, queue_full=device.is_full
             )
-        return self.fill_for_sender(response)
+        return response
 
 
 def accepted(outcome: int, revision: int, accept_ms: int, queued_devices: int) -> SendResult:

@@ -18,6 +18,7 @@ from google.protobuf import message_factory
 from google.protobuf.descriptor import MethodDescriptor
 from google.protobuf.message import Message
 
+from kvraft.api.authorization import LEADER_PROBE_KEY
 from kvraft.api.limits import REQUEST_BYTES_MAX
 from kvraft.api.operations import carried, operations
 from kvraft.client.errors import Unavailable
@@ -43,7 +44,6 @@ from kvraft.v1 import (
     cluster_pb2,
     common_pb2,
     kv_pb2,
-    lease_pb2,
     message_pb2,
     pipeline_pb2,
     push_pb2,
@@ -316,7 +316,7 @@ class Service(Caller):
             if type(request) is kv_pb2.GetRequest:
                 if (cached := self._cache.answer(request)) is not None:
                     return cached
-                if not request.min_revision:
+                if not request.min_revision and request.key != LEADER_PROBE_KEY:  # it needs no permission
                     return await self._get(request, timeout_s)
             path = _command_paths().get(type(request))
             if path is not None and _fits_pipeline(request):
@@ -350,11 +350,7 @@ class Service(Caller):
         response: Any = result
         for name in path:
             response = getattr(response, name)
-        # A deduplicated write has the revision of its first attempt.
-        revision = response.header.revision or header.revision
-        _fill_header(header, revision, response.header)
-        if isinstance(response, lease_pb2.GrantLeaseResponse):
-            response.lease.create_revision = revision
+        _fill_header(header, result.revision, response.header)
         return response  # type: ignore[no-any-return]
 
     async def _send(self, attempts: Attempts, method: Method[Message], request: Message) -> Message:

@@ -263,7 +263,9 @@ def _metadata_of(error: Exception) -> dict[str, str]:
         lists = {"missing_devices": error.missing, "extra_devices": error.extra}
         return {
             name: json.dumps(
-                [{"user_id": user, "device_id": id_} for user, id_ in devices], ensure_ascii=False
+                [{"user_id": user, "device_id": id_} for user, id_ in devices],
+                ensure_ascii=False,
+                separators=(",", ":"),
             )
             for name, devices in lists.items()
         }

@@ -85,7 +85,7 @@ class ClientPort:
             "KvService": KvServicer(node, headers, reader_timeout_s=reader_timeout_s),
             "ClientService": ClientServicer(node, headers),
             "PipelineService": PipelineServicer(node, headers, self.gate, reader_timeout_s=reader_timeout_s),
-            "LeaseService": LeaseServicer(node, headers, writes, reader_timeout_s=reader_timeout_s),
+            "LeaseService": LeaseServicer(node, headers, reader_timeout_s=reader_timeout_s),
             "SessionService": SessionServicer(node, headers, router, reader_timeout_s=reader_timeout_s),
             "PrekeyService": PrekeyServicer(node, headers),
             "ContactService": ContactServicer(node, headers),

@@ -14,7 +14,7 @@ from google.protobuf import message_factory
 from google.protobuf.descriptor import MethodDescriptor, ServiceDescriptor
 
 from kvraft.api.operations import contract
-from kvraft.rpc.commands.writes import TRANSLATIONS, Writes
+from kvraft.rpc.commands.writes import COMMANDS, Writes
 from kvraft.wire.servers import method_handler
 
 Wrap = Callable[[MethodDescriptor, Any], Any]
@@ -42,7 +42,7 @@ def _handler(
     method: MethodDescriptor, servicer: object, writes: Writes, wrap: Wrap
 ) -> grpc.RpcMethodHandler[Any, Any]:
     request = message_factory.GetMessageClass(method.input_type)
-    behavior = getattr(servicer, method.name, writes if request in TRANSLATIONS else None)
+    behavior = getattr(servicer, method.name, writes if request in COMMANDS else None)
     if behavior is None:
         raise NotServedError(f"{method.full_name} has no log command and no handler in {servicer}")
     return method_handler(method, wrap(method, behavior))

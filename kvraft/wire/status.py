@@ -20,11 +20,15 @@ from grpc_status import rpc_status
 
 from kvraft.api.errors import RequestError
 from kvraft.api.reasons import DOMAIN, Applied, Reason
+from kvraft.v1.message_pb2 import SendError
+from kvraft.v1.pipeline_pb2 import PipelineError
 
 DETAILS_TRAILER = "grpc-status-details-bin"
 """Holds the whole status, a `google.rpc.Status`."""
 _MESSAGE_BYTES_MAX, _FIELD_BYTES_MAX = 1_024, 256
 """Clients accept trailers of 8 KiB, which hold the message three times, in encodings that enlarge it."""
+
+_log = structlog.get_logger(__name__)
 
 
 def code_number(reason: Reason) -> int:
@@ -32,7 +36,17 @@ def code_number(reason: Reason) -> int:
     return int(grpc.StatusCode[reason.code].value[0])
 
 
-_log = structlog.get_logger(__name__)
+def fill_error(message: PipelineError | SendError, error: RequestError) -> None:
+    """Reports an error within a response, with the details that its status would have."""
+    message.code, message.reason, message.message = code_number(error.reason), error.reason.name, str(error)
+    message.metadata.clear()
+    message.metadata.update(error.metadata)
+    if isinstance(message, PipelineError):
+        message.maybe_applied = error.applied == "unknown"
+        message.retry_after_ms = error.retry_after_ms or 0
+        message.field = error.field or ""
+    elif error.applied == "unknown":
+        message.metadata["applied"] = "unknown"
 
 
 def unexpected(error: Exception, operation: str) -> RequestError:

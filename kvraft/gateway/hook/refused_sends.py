@@ -22,7 +22,7 @@ from kvraft.api.errors import RequestError
 from kvraft.api.reasons import Reason
 from kvraft.client.errors import KvraftError
 from kvraft.v1.message_pb2 import CONTENT_TYPE_TEXT, BatchSendMessagesResponse, SendMessageRequest
-from kvraft.wire.status import code_number
+from kvraft.wire.status import fill_error
 
 Refusals = Mapping[int, RequestError]
 """By position in the batch. A single request has position 0."""
@@ -113,6 +113,4 @@ def report_in_batch(refusals: Refusals, response: Message) -> None:
 def report(refusal: RequestError, error: Any) -> None:
     """Like `error_for`, for the `error` field of one result, which it changes in place."""
     if error.reason in _NO_DUPLICATE:
-        error.code, error.reason = code_number(refusal.reason), refusal.reason.name
-        error.message = str(refusal)
-        error.metadata.pop("applied", None)  # every attempt of this call was undeliverable
+        fill_error(error, refusal)  # not in doubt, because every attempt of this call was undeliverable

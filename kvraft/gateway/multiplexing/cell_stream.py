@@ -35,6 +35,7 @@ from kvraft.proxy.pool import headers_for
 from kvraft.proxy.problems import Problem, as_node
 from kvraft.proxy.routing import Nodes
 from kvraft.v1.gateway_pb2 import MultiplexRequest, MultiplexResponse
+from kvraft.wire.status import from_status
 
 HEARTBEAT_S = 0.5
 SUSPECT_S = 1.5
@@ -284,15 +285,16 @@ class CellStream:
 
     def _on_closed(self, connection: Handle, status: bytes) -> None:
         error = failures.from_node(status, METHOD, writes=False)
+        metadata = from_status(status).metadata
         self._detach(connection)
         connection.is_misplaced = error.reason == Reason.SHARD_MOVED.name
         if connection.is_misplaced:
-            connection.user_id = failures.detail(status, "user_id") or connection.user_id
+            connection.user_id = metadata.get("user_id") or connection.user_id
         if error.reason == Reason.NOT_LEADER.name:
             self._is_serving = False  # the node ends the stream when its writes have finished
         if error.reason in _RESUMED:
             self._wait(connection)
-        elif epoch := failures.detail(status, "epoch"):
+        elif epoch := metadata.get("epoch"):
             message = "the device has another session; connect again with its epoch as hello.previous_epoch"
             connection.end(Problem(409, error.reason, message, metadata={"epoch": epoch}))
         elif connection.is_new and error.reason in _REPORTED:

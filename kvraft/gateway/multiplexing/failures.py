@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import random
 
-from google.rpc import error_details_pb2, status_pb2
+from google.rpc import status_pb2
 
 from kvraft.api.errors import RequestError, overloaded
 from kvraft.client.errors import KvraftError
@@ -23,13 +23,6 @@ def from_node(encoded_status: bytes, method: str, *, writes: bool) -> KvraftErro
     status = status_pb2.Status.FromString(encoded_status)
     error = failed(CODES[status.code], status.message, (DETAILS_TRAILER, encoded_status))
     return error_from_status(error, call=method, writes=writes, endpoint="a node")
-
-
-def detail(encoded_status: bytes, name: str) -> str:
-    """Returns an entry in the metadata of a node's error, or ""."""
-    info = error_details_pb2.ErrorInfo()
-    any(each.Unpack(info) for each in status_pb2.Status.FromString(encoded_status).details)
-    return str(info.metadata.get(name, ""))
 
 
 def waited_too_long() -> RequestError:

@@ -21,7 +21,7 @@ _LIMITED = {
 def request_error(failed: Failed) -> RequestError:
     """Returns the error for the caller of a rejected command."""
     metadata = dict(failed.metadata)
-    what = metadata.get("cause") or failed.reason.what.format(subject=failed.subject)
+    what = metadata.pop("cause", "") or failed.reason.what.format(subject=failed.subject)
     if failed.reason is Reason.NO_LEADER and "cell_id" in metadata:
         what = f"cell {metadata['cell_id']} is unavailable"
     if failed.name:

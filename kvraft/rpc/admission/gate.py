@@ -241,7 +241,7 @@ class Gate(grpc.GenericRpcHandler):
                 # An operation without an `access` is a container, whose parts are counted instead.
                 policy.admit(operation, request, call, 1 if operation.access else 0)
             except RequestError as refusal:
-                raise _marked_unread(refusal) from None
+                raise _with_metadata(refusal, UNREAD, "true") from None
             if operation.is_audited:
                 await self._audit(operation, request)
             await _send_headers(context)
@@ -257,7 +257,7 @@ class Gate(grpc.GenericRpcHandler):
                 call = await self._begin_call(context, operation, is_stream=True)
                 policy.authorize(operation, None, call)
             except RequestError as refusal:
-                raise _marked_unread(refusal) from None
+                raise _with_metadata(refusal, UNREAD, "true") from None
             call.last_tag = 0 if operation == _PIPELINE else None
             self.calls.streams.add(call)
             await _send_headers(context)
@@ -343,11 +343,11 @@ def _final_status(error: RequestError) -> grpc.Status:
             error = _with_metadata(error, LAST_TAG, str(call.last_tag))
         if call.in_flight:
             error = error.in_doubt()
-    return to_status(visible_error(error))
+    return to_status(visible_error(error, call))
 
 
 def _with_metadata(error: RequestError, key: str, value: str) -> RequestError:
-    """Returns a copy of an error, because it may end other calls too."""
+    """Returns an error with one more detail. It is a copy, because the error may end other calls too."""
     return RequestError(
         error.reason,
         str(error),
@@ -362,12 +362,6 @@ def _charged_bytes(encoded: bytes, context: object) -> int:
     """Returns the bytes that a response is charged. HTTP/2's stream limit bounds the number of small
     responses, except for those of carried calls."""
     return max(len(encoded), SMALL_RESPONSE_BYTES + 1) if isinstance(context, EmbeddedCall) else len(encoded)
-
-
-def _marked_unread(refusal: RequestError) -> RequestError:
-    """Returns a copy of a refusal, marked to show that no request of the stream was processed."""
-    metadata = {**refusal.metadata, UNREAD: "true"}
-    return RequestError(refusal.reason, str(refusal), field=refusal.field, metadata=metadata)
 
 
 def parents_in(context: CallerContext) -> list[str]:

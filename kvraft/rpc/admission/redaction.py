@@ -7,7 +7,7 @@ from google.protobuf.message import Message
 from kvraft.api.authorization import FIND_LEADER_HEADER
 from kvraft.api.errors import RequestError, without_operator_advice
 from kvraft.api.reasons import Reason
-from kvraft.rpc.admission.calls import CALL
+from kvraft.rpc.admission.calls import Call
 from kvraft.rpc.core.context import UnaryContext
 from kvraft.v1 import cell_pb2, cluster_pb2, message_pb2
 
@@ -23,9 +23,8 @@ _GENERIC_MESSAGES = {
 }
 
 
-def visible_error(error: RequestError) -> RequestError:
-    """Returns an error as the current caller may see it. An end user gets no addresses or operator advice."""
-    call = CALL.get(None)
+def visible_error(error: RequestError, call: Call | None) -> RequestError:
+    """Returns an error as the caller may see it. An end user gets no addresses or operator advice."""
     if call is None or not call.is_end_user:
         return error
     metadata = {name: value for name, value in error.metadata.items() if name not in _PRIVATE_METADATA}

@@ -5,6 +5,7 @@ from kvraft.machine cimport fields
 from kvraft.rpc.admission cimport policy
 from kvraft.rpc.batching.call_group cimport CallGroup
 from kvraft.rpc.core.header cimport header_field
+from kvraft.rpc.kv.kv_responses cimport write_key_value
 
 @cython.final
 cdef class BatchedReads:

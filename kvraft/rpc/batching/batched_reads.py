@@ -9,13 +9,14 @@ from kvraft.api.errors import RequestError
 from kvraft.api.operations import operations
 from kvraft.api.protowire import Writer
 from kvraft.machine import fields, keys
-from kvraft.machine.records import HEADER
+from kvraft.machine.records import KvRecord
 from kvraft.node.serving import Serving
 from kvraft.rpc.admission import policy
 from kvraft.rpc.admission.calls import SMALL_RESPONSE_BYTES
 from kvraft.rpc.batching.call_group import CallGroup
 from kvraft.rpc.core.header import ResponseHeaders, header_field
 from kvraft.rpc.kv.kv_requests import check_key
+from kvraft.rpc.kv.kv_responses import write_key_value
 from kvraft.v1 import kv_pb2
 
 if TYPE_CHECKING:
@@ -98,16 +99,9 @@ def _response(header: bytes, key: bytes, row: bytes | None) -> bytes:
     """Returns an encoded `GetResponse`."""
     if row is None:
         return header
-    create_revision, mod_revision, version, lease_id = HEADER.unpack_from(row)
     writer = Writer()
-    writer.data(fields.KeyValue_key, key)
-    if value := row[HEADER.size :]:
-        writer.data(fields.KeyValue_value, value)
-    writer.integer(fields.KeyValue_create_revision, create_revision)
-    writer.integer(fields.KeyValue_mod_revision, mod_revision)
-    writer.integer(fields.KeyValue_version, version)
-    writer.integer(fields.KeyValue_lease_id, lease_id)
-    kv = writer.take()
     writer.fields(header)
-    writer.data(fields.GetResponse_kv, kv)
+    start = writer.begin(fields.GetResponse_kv)
+    write_key_value(writer, key, KvRecord.decode(row))
+    writer.end(start)
     return writer.take()

@@ -95,7 +95,7 @@ class CallGroup:
             failure = self.call.lapse_error()  # an error may disclose state too
         # A traceback would keep the frames, and with them the requests, until a garbage collection.
         error.__traceback__ = error.__context__ = None
-        status = to_status(self.variables.copy().run(visible_error, failure))
+        status = to_status(visible_error(failure, self.call))
         self._end(failure.reason.name if self._unary.fail(stream, status) else CANCELLED)
 
     def drop(self) -> None:

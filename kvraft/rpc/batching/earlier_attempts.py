@@ -9,12 +9,14 @@ from __future__ import annotations
 import math
 from collections.abc import Sequence
 
-from kvraft.machine.results import Answer
+from kvraft.machine.results import Answer, Failed
 from kvraft.node.cells.list_outcome import RoutingFailure
 from kvraft.node.serving import Serving
 from kvraft.node.writes.refusals import request_error
-from kvraft.rpc.batching.pipeline_requests import fill_error
-from kvraft.v1.pipeline_pb2 import PipelineError, WriteBatch, WriteCommand, WriteResult
+from kvraft.rpc.admission.calls import CALL
+from kvraft.rpc.admission.redaction import visible_error
+from kvraft.v1.pipeline_pb2 import WriteBatch, WriteCommand, WriteResult
+from kvraft.wire.status import fill_error
 
 
 class EarlierAttempts:
@@ -36,25 +38,33 @@ class EarlierAttempts:
         """Returns whether a batch that arrives now may be a retry. Those come first on a stream."""
         return not self.has_responded and batch.request_id.client_id <= self._client_id_max
 
-    def mark_stored(self, batch: WriteBatch, position: int, answer: Answer, error: PipelineError) -> None:
-        """Sets `stored` in the error of the command at `position`."""
-        is_send = batch.commands[position].user_data.HasField("send_message")
-        error.stored = (
-            _has_id(batch)
-            and not isinstance(answer.result, RoutingFailure)
-            and not (is_send and self._cells.is_sharded)  # a cell remembers only accepted sends
-        )
+    def mark_stored(
+        self, batch: WriteBatch, answers: Sequence[Answer], results: Sequence[WriteResult]
+    ) -> None:
+        """Sets `stored` in the errors of commands."""
+        for position, answer in enumerate(answers):
+            if isinstance(answer.result, Failed):
+                is_send = batch.commands[position].user_data.HasField("send_message")
+                results[position].error.stored = (
+                    _has_id(batch)
+                    and not isinstance(answer.result, RoutingFailure)
+                    and not (is_send and self._cells.is_sharded)  # a cell remembers only accepted sends
+                )
 
     def doubt_retry(
         self, batch: WriteBatch, answers: Sequence[Answer], results: Sequence[WriteResult]
     ) -> None:
         """Makes the refusals of cells unknown, if another result shows that the batch is a retry. A first
         attempt must keep its error, because a library raises another class for an unknown outcome."""
-        if not (_has_id(batch) and any(map(self._is_repeated, batch.commands, results))):
-            return
-        for answer, result in zip(answers, results, strict=True):
-            if isinstance(answer.result, RoutingFailure) and answer.result.reason.code != "UNAVAILABLE":
-                fill_error(result.error, request_error(answer.result).in_doubt())
+        refusals = {
+            position: answer.result
+            for position, answer in enumerate(answers)
+            if isinstance(answer.result, RoutingFailure) and answer.result.reason.code != "UNAVAILABLE"
+        }
+        if refusals and _has_id(batch) and any(map(self._is_repeated, batch.commands, results)):
+            for position, refusal in refusals.items():
+                error = request_error(refusal).in_doubt()
+                fill_error(results[position].error, visible_error(error, CALL.get()))
 
     def _is_repeated(self, command: WriteCommand, result: WriteResult) -> bool:
         if command.HasField("put") and not result.HasField("error"):

@@ -16,6 +16,8 @@ from kvraft.v1 import pipeline_pb2
 
 _INTERIM = pipeline_pb2.PipelineResponse(interim=True).SerializeToString()
 """Comes first, so that a gateway recognizes the response without decoding it."""
+_FINAL_ONLY = (*logout.COMMANDS, "lease_push_entries")
+"""The response to a revocation is delayed on purpose (`logout`), and push entries are yet to be completed."""
 
 
 class InterimResponses:
@@ -51,9 +53,11 @@ class InterimResponses:
         header = self._headers.at(max((each.revision for each in answers.values()), default=0))
         response = pipeline_pb2.PipelineResponse(tag=self._request.tag, header=header, positions=answers)
         ended = [commands[at] for at in answers]
-        for index in pipeline_requests.write_results(response, ended, list(answers.values())):
-            if self._request.writes.tracks_attempts:  # `_is_settled` admits no other failure
-                response.results[index].error.stored = self._request.writes.HasField("request_id")
+        response.MergeFromString(pipeline_requests.write_results(ended, list(answers.values()), self._call))
+        for result in response.results:
+            if self._request.writes.tracks_attempts and result.HasField("error"):
+                # `_is_settled` admits only failures that a request ID stores.
+                result.error.stored = self._request.writes.HasField("request_id")
         encoded = _INTERIM + response.SerializeToString()
         if self._call.hold(len(encoded)):
             self._outbox.put(encoded, is_final=False)
@@ -61,8 +65,8 @@ class InterimResponses:
 
 def _is_settled(command: pipeline_pb2.WriteCommand, answer: Answer) -> bool:
     """Returns whether a result may be sent early. The client may still retry the batch, which evaluates a
-    refused send again, and the response to a revocation is delayed on purpose (`logout`)."""
+    refused send again."""
     if isinstance(answer.result, Failed):
         is_stored = command.HasField("user_data") and not command.user_data.HasField("send_message")
         return is_stored and answer.result.reason is not Reason.TOO_MUCH_WORK
-    return command.user_data.WhichOneof("command") not in logout.COMMANDS
+    return command.user_data.WhichOneof("command") not in _FINAL_ONLY

@@ -3,75 +3,60 @@ results."""
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterable, Iterator, Sequence
+from typing import Any
 
 from kvraft.api import request_limits
 from kvraft.api.errors import RequestError
-from kvraft.api.limits import (
-    KEY_BYTES_MAX,
-    LIST_WORK_MAX,
-    VALUE_BYTES_MAX,
-)
+from kvraft.api.limits import KEY_BYTES_MAX, LIST_WORK_MAX, VALUE_BYTES_MAX
 from kvraft.api.operations import operations
 from kvraft.api.protowire import Writer, field_size
-from kvraft.internal.v1 import command_pb2
 from kvraft.machine import fields, plain
-from kvraft.machine.results import Answer, Failed, PutResult, UserDataResult
+from kvraft.machine.records import KvRecord
+from kvraft.machine.results import Answer, Failed, UserDataResult
 from kvraft.machine.send_result import SendResult
-from kvraft.machine.users.commands import work_of
 from kvraft.machine.work import RECIPIENT_WORK
-from kvraft.node.writes.estimate import of_command
+from kvraft.node.writes.estimate import estimate
 from kvraft.node.writes.refusals import request_error
 from kvraft.rpc.admission import policy
-from kvraft.rpc.admission.calls import CALL
+from kvraft.rpc.admission.calls import CALL, Call
 from kvraft.rpc.admission.redaction import visible_error
-from kvraft.rpc.commands.writes import TRANSLATIONS
+from kvraft.rpc.commands import responses
+from kvraft.rpc.commands.writes import COMMANDS
 from kvraft.rpc.core import rules
+from kvraft.rpc.core.header import header_field
 from kvraft.rpc.core.rules import STEP_BYTES_MAX, Write, check_not_empty, invalid, within
-from kvraft.rpc.kv.kv_requests import check_key
-from kvraft.rpc.users import user_requests
+from kvraft.rpc.kv.kv_requests import check_key, write_put
+from kvraft.rpc.kv.kv_responses import write_key_value
 from kvraft.rpc.users.messages import message_requests
-from kvraft.rpc.users.messages.message_responses import show_sent
 from kvraft.storage.interfaces import StateReader
-from kvraft.v1 import kv_pb2, message_pb2, pipeline_pb2
-from kvraft.wire.status import code_number
+from kvraft.v1 import kv_pb2, message_pb2, pipeline_pb2, user_data_pb2
+from kvraft.wire.status import fill_error
 
 RESPONSE_BYTES_MAX = 3 << 20
 """The values in one response may exceed this by one value, which keeps it below gRPC's 4 MiB."""
 _SPLIT_WORK_MIN = 2_000
 
 _PUT, _SEND = operations()[kv_pb2.PutRequest], operations()[message_pb2.SendMessageRequest]
-_SERVICE_VIEW = message_pb2.SEND_VIEW_SERVICE
-
-
-def write_command(batch: pipeline_pb2.WriteBatch, state: StateReader) -> tuple[Write, Sequence[int]]:
-    """Runs all steps of a `ListBuilder` at once."""
-    builder = ListBuilder(batch)
-    while not builder.step(state):
-        pass
-    return builder.result()
+_RESULT_FIELDS = pipeline_pb2.WriteResult.DESCRIPTOR.fields_by_name
+_USER_DATA_FIELDS = user_data_pb2.UserDataResponse.DESCRIPTOR.fields_by_name
+_OMITTED = pipeline_pb2.ReadResult(omitted=True).SerializeToString()
 
 
 class ListBuilder:
     """Validates the commands of a batch and encodes them as a `Command.list`. Its methods raise RequestError.
 
     This is the hottest loop of the services. Plain puts and sends (`kvraft.machine.plain`) are therefore
-    copied as bytes, and only other commands become protobuf objects."""
+    copied as bytes, and the others are converted like unary requests."""
 
     def __init__(self, batch: pipeline_pb2.WriteBatch) -> None:
         check_not_empty("writes.commands", batch.commands)
-        encoded = batch.SerializeToString()
-        self._request_id = command_pb2.Command()
-        rules.set_request_id(self._request_id, batch.request_id)
+        self._request_id = rules.encoded_request_id(batch)
         self._batch, self._commands = batch, batch.commands
-        self._scanned = plain.of_write_batch(encoded, len(self._commands))
+        self._scanned = plain.of_write_batch(batch.SerializeToString(), len(self._commands))
         self._position = 0
-        self._has_steps = len(encoded) > STEP_BYTES_MAX
         self._writer = Writer()
         self._start = self._writer.begin(fields.Command_list)
-        self._pending = command_pb2.CommandList()
-        """Commands that follow those in `_writer`."""
-        self._has_pending = False
         self._checks_permissions = CALL.get().permissions is not None
         self.puts = self.sends = 0
         """The numbers of puts and sends that `result` admits together."""
@@ -85,17 +70,14 @@ class ListBuilder:
         while self._position < len(self._scanned) and bytes_left > 0:
             position = self._position
             scanned = self._scanned[position]
+            start = self._writer.begin(fields.CommandList_commands)
             if isinstance(scanned, plain.Put) and _is_valid_put(scanned.key, scanned.value):
-                self._flush()
-                self._add_plain_put(scanned)
+                self._add_put(scanned.key, scanned.value, False, 0)
             elif isinstance(scanned, plain.Outgoing) and message_requests.is_valid_plain(scanned):
-                self._flush()
                 self._add_plain_send(position, scanned)
             else:
-                self._has_pending = True
-                self._add_any(position, self._pending.commands.add(), state)
-                if self._has_steps:
-                    bytes_left -= self._commands[position].ByteSize()
+                bytes_left -= self._add_any(position, state)
+            self._writer.end(start)
             self._position += 1
         return self._position == len(self._scanned)
 
@@ -106,10 +88,9 @@ class ListBuilder:
             policy.admit(_PUT, self._batch, CALL.get(), self.puts)
         if self.sends:
             policy.admit(_SEND, self._batch, CALL.get(), self.sends)
-        self._flush()
         self._writer.end(self._start)
         # Concatenated protobuf encodings merge, which adds the request ID to the command.
-        command = self._writer.take() + self._request_id.SerializeToString()
+        command = self._writer.take() + self._request_id
         grows_state = len(self.freeing) < len(self._scanned)
         return Write(command, grows_state, min(LIST_WORK_MAX, self.work)), self.freeing
 
@@ -124,23 +105,9 @@ class ListBuilder:
         others = (self._commands[at] for at, scanned in enumerate(self._scanned[:-1]) if scanned is None)
         return self.work >= _SPLIT_WORK_MIN or any(map(_returns_values, others))
 
-    def _flush(self) -> None:
-        """Encodes the pending commands, so that they precede the plain one that follows."""
-        if self._has_pending:
-            self._writer.fields(self._pending.SerializeToString())
-            self._pending, self._has_pending = command_pb2.CommandList(), False
-
-    def _add_plain_put(self, put: plain.Put) -> None:
-        """Encodes a put as an element of `CommandList.commands`. An empty value is omitted, as protobuf
-        does."""
-        writer = self._writer
-        value_size = field_size(fields.PutCommand_value, len(put.value)) if put.value else 0
-        size = field_size(fields.PutCommand_key, len(put.key)) + value_size
-        writer.header(fields.CommandList_commands, field_size(fields.Command_put, size))
-        writer.header(fields.Command_put, size)
-        writer.data(fields.PutCommand_key, put.key)
-        if put.value:
-            writer.data(fields.PutCommand_value, put.value)
+    def _add_put(self, key: bytes, value: bytes, return_previous: bool, lease_id: int) -> None:
+        """Encodes a valid put, which `result` admits."""
+        write_put(self._writer, key, value, return_previous, lease_id)
         self.puts += 1
         self.work += 1
 
@@ -155,34 +122,40 @@ class ListBuilder:
         else:
             self.sends += 1
         self.work += RECIPIENT_WORK
-        self._writer.header(fields.CommandList_commands, message_requests.plain_command_size(message))
         message_requests.write_plain_command(self._writer, message)
 
-    def _add_any(self, position: int, command: command_pb2.Command, state: StateReader) -> None:
-        """Validates the command at a position and fills in its protobuf object. Puts skip the general
-        translation."""
-        each = self._commands[position]
-        kind = each.WhichOneof("command")
-        if kind != "put":
-            grows_state, work = _add(command, position, kind, each, state)
-            if not grows_state:
-                self.freeing.append(position)
-            self.work += work
-            return
-        request = each.put
-        key, value = request.key, request.value
-        if not _is_valid_put(key, value):
-            _add(command, position, kind, each, state)  # raises the precise error
-        if request.HasField("request_id"):
-            _refuse_request_id(position, kind)
-        put = command.put
-        put.key, put.value = key, value
-        if request.lease_id:
-            put.lease_id = request.lease_id
-        if request.return_previous:
-            put.return_previous = True
-        self.puts += 1
-        self.work += 1
+    def _add_any(self, position: int, state: StateReader) -> int:
+        """Admits, validates and encodes the command at a position. Returns its size."""
+        kind, request = _content(self._commands[position])
+        if kind == "put" and not request.HasField("request_id"):
+            key, value = request.key, request.value
+            if _is_valid_put(key, value):
+                self._add_put(key, value, request.return_previous, request.lease_id)
+                return len(key) + len(value)
+        path = f"writes.commands[{position}]"
+        if kind == "user_data":
+            path += ".user_data"
+            kind, request = _content(request)
+        if request is None:
+            raise invalid(path, "is empty; set one of its fields")
+        try:
+            request_limits.check(request)
+            policy.admit_part(request)
+            rules.check_no_request_id(request)
+            write = COMMANDS[type(request)](request)
+        except RequestError as error:
+            raise within(f"{path}.{kind}", error) from None
+        if not write.grows_state:
+            self.freeing.append(position)
+        self.work += write.work or estimate(state, write.command)
+        self._writer.fields(write.command)
+        return len(write.command)
+
+
+def _content(command: Any) -> tuple[str, Any]:
+    """Returns the name and the value of the field that a command sets, or ("", None) if it sets none."""
+    kind = command.WhichOneof("command")
+    return ("", None) if kind is None else (kind, getattr(command, kind))
 
 
 def _is_valid_put(key: bytes, value: bytes) -> bool:
@@ -194,108 +167,35 @@ def _returns_values(each: pipeline_pb2.WriteCommand) -> bool:
     return returns_previous or each.WhichOneof("command") in ("compare_and_set", "txn")
 
 
-def _add(
-    command: command_pb2.Command,
-    position: int,
-    kind: str | None,
-    each: pipeline_pb2.WriteCommand,
-    state: StateReader,
-) -> tuple[bool, int]:
-    """Admits and validates one command, and fills it in. Returns whether it grows the state, and its work."""
-    if kind is None:
-        raise invalid(f"writes.commands[{position}]", "is empty; set one of its fields")
-    request = getattr(each, kind)
-    if kind != "user_data" and request.HasField("request_id"):
-        _refuse_request_id(position, kind)
-    try:
-        if kind == "user_data":
-            # The request is already the log command, so it needs no translation.
-            return user_requests.fill_pipelined(command.user_data, request), work_of(state, request)
-        request_limits.check(request)
-        policy.admit_part(request)
-        write = TRANSLATIONS[type(request)].to_command(request)
-    except RequestError as error:
-        raise within(f"writes.commands[{position}].{kind}", error) from None
-    command.MergeFromString(write.command)
-    return write.grows_state, of_command(state, command)
-
-
-def _refuse_request_id(position: int, kind: str) -> None:
-    raise invalid(
-        f"writes.commands[{position}].{kind}.request_id",
-        "must not be set inside a batch; set it on the batch",
-    )
-
-
 def write_results(
-    response: pipeline_pb2.PipelineResponse,
-    commands: Sequence[pipeline_pb2.WriteCommand],
-    answers: Sequence[Answer],
-) -> list[int]:
-    """Fills in the results of an applied batch. Those of consecutive sends are encoded directly and merged in
-    one call, before the next other result, which keeps the order. Returns the positions of the failures."""
-    failed = []
-    add, writer = response.results.add, Writer()
-    has_pending = False
+    commands: Sequence[pipeline_pb2.WriteCommand], answers: Sequence[Answer], call: Call
+) -> bytes:
+    """Returns the encoded `PipelineResponse.results` of an applied batch."""
+    writer = Writer()
     for position, answer in enumerate(answers):
+        start, revision = writer.begin(fields.PipelineResponse_results), responses.revision_of(answer)
+        writer.integer(fields.WriteResult_revision, revision)
         result = answer.result
-        if isinstance(result, SendResult) and commands[position].user_data.send_message.view != _SERVICE_VIEW:
-            _write_sent(writer, result)
-            has_pending = True
-            continue
-        if has_pending:
-            response.MergeFromString(writer.take())
-            has_pending = False
-        if isinstance(result, PutResult) and result.previous is None:
-            add().revision = answer.revision
-        else:
-            _fill_result(add(), commands[position], answer)
-            if isinstance(result, Failed):
-                failed.append(position)
-    if has_pending:
-        response.MergeFromString(writer.take())
-    return failed
+        if isinstance(result, SendResult):  # the only response that keeps a header
+            sent = responses.body(commands[position].user_data.send_message, answer)
+            _write_user_data(writer, fields.UserDataResponse_send_message, header_field(b"", revision) + sent)
+        elif isinstance(result, UserDataResult):
+            _write_user_data(writer, _USER_DATA_FIELDS[result.kind].number, responses.body(None, answer))
+        elif isinstance(result, Failed):
+            error = pipeline_pb2.PipelineError()
+            fill_error(error, visible_error(request_error(result), call))
+            writer.data(_RESULT_FIELDS["error"].number, error.SerializeToString())
+        elif not responses.is_empty(answer):
+            kind, request = _content(commands[position])
+            writer.data(_RESULT_FIELDS[kind].number, responses.body(request, answer))
+        writer.end(start)
+    return writer.take()
 
 
-def _write_sent(writer: Writer, result: SendResult) -> None:
-    """Writes one of `PipelineResponse.results`."""
-    written = writer.begin(fields.PipelineResponse_results)
-    user_data = writer.begin(fields.WriteResult_user_data)
-    sent = writer.begin(fields.UserDataResponse_send_message)
-    revision = result.write_for_sender(writer)
-    writer.end(sent)
-    writer.end(user_data)
-    writer.integer(fields.WriteResult_revision, revision)  # a duplicate has the revision of the original
-    writer.end(written)
-
-
-def _fill_result(
-    written: pipeline_pb2.WriteResult, command: pipeline_pb2.WriteCommand, answer: Answer
-) -> None:
-    """Fills in the result of one command, by the general route."""
-    result, written.revision = answer.result, answer.revision
-    if isinstance(result, SendResult):
-        written.revision = show_sent(command.user_data.send_message, result, written.user_data.send_message)
-    elif isinstance(result, UserDataResult):
-        getattr(written.user_data, result.kind).CopyFrom(result.response)
-    elif isinstance(result, Failed):
-        fill_error(written.error, request_error(result))
-        written.error.metadata.update(dict(result.metadata))
-    else:
-        kind = command.WhichOneof("command")
-        assert kind is not None
-        request = getattr(command, kind)
-        getattr(written, kind).CopyFrom(TRANSLATIONS[type(request)].to_response(request, result))
-
-
-def fill_error(message: pipeline_pb2.PipelineError, error: RequestError) -> None:
-    """Fills in a PipelineError, with the message that the caller may see."""
-    message.code = code_number(error.reason)
-    message.reason = error.reason.name
-    message.message = str(visible_error(error))
-    message.maybe_applied = error.applied == "unknown"
-    message.retry_after_ms = error.retry_after_ms or 0
-    message.field = error.field or ""
+def _write_user_data(writer: Writer, number: int, response: bytes) -> None:
+    """Writes `WriteResult.user_data`, whose field `number` holds the response."""
+    writer.header(fields.WriteResult_user_data, field_size(number, len(response)))
+    writer.data(number, response)
 
 
 def check_reads(batch: pipeline_pb2.ReadBatch) -> None:
@@ -305,3 +205,22 @@ def check_reads(batch: pipeline_pb2.ReadBatch) -> None:
     for position, key in enumerate(batch.keys):
         if not 0 < len(key) <= KEY_BYTES_MAX:
             check_key(f"reads.keys[{position}]", key)
+
+
+def read_results(keys: Iterable[bytes], rows: Iterator[bytes | None]) -> bytes:
+    """Returns the encoded `PipelineResponse.values`. `rows` yields None for a key that does not exist. Keys
+    beyond the last row or the size limit are marked as omitted, for the client to read again."""
+    writer, bytes_left, left = Writer(), RESPONSE_BYTES_MAX, iter(keys)
+    for row, key in zip(rows, left, strict=False):
+        start = writer.begin(fields.PipelineResponse_values)
+        if row is not None:
+            bytes_left -= len(row)
+            kv = writer.begin(fields.ReadResult_kv)
+            write_key_value(writer, key, KvRecord.decode(row))
+            writer.end(kv)
+        writer.end(start)
+        if bytes_left <= 0:
+            break
+    for _ in left:
+        writer.data(fields.PipelineResponse_values, _OMITTED)
+    return writer.take()

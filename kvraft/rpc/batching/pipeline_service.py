@@ -10,19 +10,19 @@ from __future__ import annotations
 
 import asyncio
 import time
-from collections.abc import AsyncIterator, Iterable
+from collections.abc import AsyncIterator, Iterable, Iterator
 
-from kvraft.api import errors, request_limits
+from kvraft.api import request_limits
 from kvraft.api.errors import RequestError
 from kvraft.api.reasons import Reason
 from kvraft.machine import keys
-from kvraft.machine.records import HEADER
 from kvraft.machine.results import ListResult, UserDataResult
 from kvraft.node.cells.parts import ListOptions, Order
 from kvraft.node.serving import Serving
 from kvraft.node.writes.overload import Cause
-from kvraft.rpc.admission.calls import CALL, set_deadline
-from kvraft.rpc.admission.gate import Gate
+from kvraft.rpc.admission.calls import CALL, Call, set_deadline
+from kvraft.rpc.admission.gate import Gate, dropped_response_error
+from kvraft.rpc.admission.redaction import visible_error
 from kvraft.rpc.admission.sending import send_held
 from kvraft.rpc.auth import write_quota
 from kvraft.rpc.auth.logout import wait_for_reissue
@@ -39,6 +39,7 @@ from kvraft.rpc.core.meters import CANCELLED, SUCCEEDED
 from kvraft.rpc.core.rules import check_consistency, invalid
 from kvraft.rpc.users.feeds import push_completion
 from kvraft.v1 import pipeline_pb2
+from kvraft.wire.status import fill_error
 
 REFUSAL_DELAY_S = 0.1
 """A library sends its next batch as soon as one has ended, and refusing one costs its validation."""
@@ -156,7 +157,7 @@ class PipelineServicer:
         except Exception as error:  # noqa: BLE001 - fails this batch only
             failure = request_error_of(error, self._node.fail, "Pipeline")
             outcome = failure.reason.name
-            pipeline_requests.fill_error(response.error, failure)
+            fill_error(response.error, visible_error(failure, call))
             revision = self._node.revision
         finally:
             meter.end(outcome, running)
@@ -165,7 +166,7 @@ class PipelineServicer:
         response.header.CopyFrom(self._headers.at(revision))
         answer = response.SerializeToString()
         if not call.hold(len(answer)):
-            answer = _dropped_response(request, response, call.refusal())
+            answer = _dropped_response(request, response, call)
         outbox.put(answer)
 
     async def _write(
@@ -202,11 +203,10 @@ class PipelineServicer:
             raise
         result = answer.result
         assert isinstance(result, ListResult), result
-        failed = pipeline_requests.write_results(response, batch.commands, result.answers)
+        response.MergeFromString(pipeline_requests.write_results(batch.commands, result.answers, CALL.get()))
         if batch.tracks_attempts:
-            for at in failed:
-                writes.earlier.mark_stored(batch, at, result.answers[at], response.results[at].error)
-        elif failed and may_be_retry:
+            writes.earlier.mark_stored(batch, result.answers, response.results)
+        elif may_be_retry:
             writes.earlier.doubt_retry(batch, result.answers, response.results)
         writes.earlier.has_responded = True
         if freeing:  # revocations and push leases never grow the state, so other batches skip this
@@ -223,54 +223,26 @@ class PipelineServicer:
     async def _read(
         self, batch: pipeline_pb2.ReadBatch, response: pipeline_pb2.PipelineResponse, outbox: Outbox
     ) -> int:
-        """Fills in the values of a read batch, and returns their revision. Keys beyond the size limit are
-        marked as omitted, for the client to read again."""
+        """Fills in the values of a read batch, and returns their revision."""
         _verify_batch()
         pipeline_requests.check_reads(batch)
-        if self._node.cells.cell_id:
-            return await self._read_from_home(batch, response, outbox)
-        await until_fresh(self._node, batch.consistency, batch.min_revision)
-        await outbox.until_room()
+        node, row_keys = self._node, [keys.KV + key for key in batch.keys]
+        rows: Iterator[bytes | None]
+        if node.cells.cell_id:  # cell 0 stores all keys
+            check_consistency(batch.consistency, batch.min_revision)
+            await outbox.until_room()
+            node.cells.proxied["read"] += 1
+            found = await node.cells.read_home(row_keys)
+            revision = found.revision
+            rows = (row.value if row.HasField("value") else None for row in found.rows)
+        else:
+            await until_fresh(node, batch.consistency, batch.min_revision)
+            await outbox.until_room()
+            # Nothing is awaited from here on, so all values are of one revision.
+            revision, rows = node.revision, map(node.state.get, row_keys)
         _verify_batch()
-        # Nothing is awaited from here on, so all values are of one revision.
-        state_get, add = self._node.state.get, response.values.add
-        bytes_left = pipeline_requests.RESPONSE_BYTES_MAX
-        for key in batch.keys:
-            if bytes_left <= 0:
-                add(omitted=True)
-                continue
-            row = state_get(keys.KV + key)
-            if row is None:
-                add()
-            else:
-                bytes_left -= len(row)
-                kv = add().kv  # filled in place, because a separate message would be copied
-                kv.key, kv.value = key, row[HEADER.size :]
-                kv.create_revision, kv.mod_revision, kv.version, kv.lease_id = HEADER.unpack_from(row)
-        return self._node.revision
-
-    async def _read_from_home(
-        self, batch: pipeline_pb2.ReadBatch, response: pipeline_pb2.PipelineResponse, outbox: Outbox
-    ) -> int:
-        """Like `_read`, in a cell other than cell 0, which stores all keys."""
-        check_consistency(batch.consistency, batch.min_revision)
-        await outbox.until_room()
-        self._node.cells.proxied["read"] += 1
-        found = await self._node.cells.read_home([keys.KV + key for key in batch.keys])
-        _verify_batch()
-        bytes_left = pipeline_requests.RESPONSE_BYTES_MAX
-        for key, row in zip(batch.keys, found.rows, strict=False):
-            if bytes_left <= 0:
-                break
-            bytes_left -= len(row.value)
-            value = response.values.add()
-            if row.HasField("value"):
-                kv = value.kv
-                kv.key, kv.value = key, row.value[HEADER.size :]
-                kv.create_revision, kv.mod_revision, kv.version, kv.lease_id = HEADER.unpack_from(row.value)
-        for _ in batch.keys[len(response.values) :]:
-            response.values.add(omitted=True)
-        return found.revision
+        response.MergeFromString(pipeline_requests.read_results(batch.keys, rows))
+        return revision
 
 
 def _parse(encoded: bytes) -> tuple[pipeline_pb2.PipelineRequest, RequestError | None]:
@@ -306,11 +278,11 @@ def _verify_batch() -> None:
 
 
 def _dropped_response(
-    request: pipeline_pb2.PipelineRequest, response: pipeline_pb2.PipelineResponse, why: str
+    request: pipeline_pb2.PipelineRequest, response: pipeline_pb2.PipelineResponse, call: Call
 ) -> bytes:
     """Returns an error response in place of one that exceeds the connection's limit of unread bytes. A write
     may have been applied, whereas a read can simply be retried."""
-    failure = errors.answer_not_kept(why) if request.HasField("writes") else errors.overloaded(why)
+    failure = dropped_response_error(call, reads_only=not request.HasField("writes"))
     instead = pipeline_pb2.PipelineResponse(tag=response.tag, header=response.header)
-    pipeline_requests.fill_error(instead.error, failure)
+    fill_error(instead.error, visible_error(failure, call))
     return instead.SerializeToString()

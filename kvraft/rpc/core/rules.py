@@ -80,6 +80,12 @@ def set_request_id(command: command_pb2.Command, request_id: common_pb2.RequestI
     command.first_unacknowledged = request_id.first_unacknowledged
 
 
+def check_no_request_id(request: Any) -> None:
+    """Raises RequestError if a request within a batch has a request ID of its own."""
+    if request.HasField("request_id"):
+        raise invalid("request_id", "must not be set inside a batch; set it on the batch")
+
+
 def to_write(
     command: command_pb2.Command, request: Message, request_id: common_pb2.RequestId, work: int = 0
 ) -> Write:

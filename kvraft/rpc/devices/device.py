@@ -175,9 +175,7 @@ class Device:
         failure = request_error_of(error, self.carrier.host.node.fail, "ConnectDevice")
         # The frames would keep the request in memory until the next, rare, garbage collection.
         error.__traceback__ = error.__context__ = None
-        variables = Context()
-        variables.run(CALL.set, self.call)
-        return variables.run(visible_error, failure)
+        return visible_error(failure, self.call)
 
     # --- opening --------------------------------------------------------------------------------
 

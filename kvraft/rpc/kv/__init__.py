@@ -1,7 +1,7 @@
 """The key-value API.
 
-kv_*, key_pages     reads and writes; pagination of key ranges
-txn_*               transactions
+kv_*, key_pages     reads and writes; the responses of all commands; pagination of key ranges
+txn_requests        transactions
 watch_service       watches
 lease_*, renewals   leases; batching of their renewals
 """

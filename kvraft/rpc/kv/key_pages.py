@@ -6,9 +6,10 @@ import struct
 from dataclasses import dataclass
 
 from kvraft.machine import keys
-from kvraft.machine.records import KvRecord
+from kvraft.machine.records import HEADER, KvRecord
 from kvraft.rpc.core.page_tokens import unknown_token
 from kvraft.rpc.kv.kv_requests import Bounds, check_key
+from kvraft.rpc.kv.kv_responses import key_value
 from kvraft.storage.interfaces import LayeredReader
 from kvraft.v1 import kv_pb2
 
@@ -81,16 +82,5 @@ class Slices:
 
 def row_message(row: Row, *, keys_only: bool) -> kv_pb2.KeyValue:
     """Returns a stored row as an API message."""
-    return key_value(keys.kv_user_key(row[0]), KvRecord.decode(row[1]), keys_only=keys_only)
-
-
-def key_value(key: bytes, record: KvRecord, *, keys_only: bool = False) -> kv_pb2.KeyValue:
-    """Returns a record as an API message."""
-    return kv_pb2.KeyValue(
-        key=key,
-        value=b"" if keys_only else record.value,
-        create_revision=record.create_revision,
-        mod_revision=record.mod_revision,
-        version=record.version,
-        lease_id=record.lease_id,
-    )
+    record = KvRecord.decode(row[1][: HEADER.size] if keys_only else row[1])
+    return key_value(keys.kv_user_key(row[0]), record)

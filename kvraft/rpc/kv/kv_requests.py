@@ -47,15 +47,20 @@ def put_command(request: kv_pb2.PutRequest) -> Write:
     check_key("key", key)
     check_value("value", value)
     writer = Writer()
+    write_put(writer, key, value, request.return_previous, request.lease_id)
+    writer.fields(encoded_request_id(request))
+    return Write(writer.take(), _OPERATIONS[type(request)].grows, 1)
+
+
+def write_put(writer: Writer, key: bytes, value: bytes, return_previous: bool, lease_id: int) -> None:
+    """Writes the `put` field of a `Command`."""
     start = writer.begin(fields.Command_put)
     writer.data(fields.PutCommand_key, key)
     if value:
         writer.data(fields.PutCommand_value, value)
-    writer.integer(fields.PutCommand_return_previous, request.return_previous)
-    writer.integer(fields.PutCommand_lease_id, request.lease_id)
+    writer.integer(fields.PutCommand_return_previous, return_previous)
+    writer.integer(fields.PutCommand_lease_id, lease_id)
     writer.end(start)
-    writer.fields(encoded_request_id(request))
-    return Write(writer.take(), _OPERATIONS[type(request)].grows, 1)
 
 
 def delete_command(request: kv_pb2.DeleteRequest) -> Write:

@@ -1,48 +1,92 @@
-"""Converts the results of key-value commands to responses without a header, for unary calls, pipelines and
-transactions."""
+"""Converts records and the results of commands on keys and leases to responses without a header."""
 
 from __future__ import annotations
 
+from typing import Any
+
+from google.protobuf.message import Message
+
+from kvraft.api.protowire import Writer
+from kvraft.machine import fields
 from kvraft.machine.records import KvRecord
 from kvraft.machine.results import (
     BatchWriteResult,
     CompareAndSetResult,
     DeleteRangeResult,
     DeleteResult,
+    GetResult,
+    GrantLeaseResult,
     PutResult,
+    RangeResult,
     Result,
+    RevokeLeaseResult,
+    TxnOperationResult,
+    TxnResult,
 )
-from kvraft.rpc.kv.key_pages import key_value
-from kvraft.v1 import kv_pb2
+from kvraft.v1 import kv_pb2, lease_pb2
 
 
-def put(request: kv_pb2.PutRequest, result: Result) -> kv_pb2.PutResponse:
-    assert isinstance(result, PutResult), result
-    return kv_pb2.PutResponse(previous=found(request.key, result.previous))
+def write_key_value(writer: Writer, key: bytes, record: KvRecord) -> None:
+    """Writes the fields of a `KeyValue`."""
+    value, create_revision, mod_revision, version, lease_id = record
+    writer.data(fields.KeyValue_key, key)
+    if value:
+        writer.data(fields.KeyValue_value, value)
+    writer.integer(fields.KeyValue_create_revision, create_revision)
+    writer.integer(fields.KeyValue_mod_revision, mod_revision)
+    writer.integer(fields.KeyValue_version, version)
+    writer.integer(fields.KeyValue_lease_id, lease_id)
 
 
-def delete(request: kv_pb2.DeleteRequest, result: Result) -> kv_pb2.DeleteResponse:
-    assert isinstance(result, DeleteResult), result
-    return kv_pb2.DeleteResponse(deleted=result.deleted, previous=found(request.key, result.previous))
-
-
-def delete_range(_request: kv_pb2.DeleteRangeRequest, result: Result) -> kv_pb2.DeleteRangeResponse:
-    assert isinstance(result, DeleteRangeResult), result
-    return kv_pb2.DeleteRangeResponse(deleted=result.deleted, more=result.more)
-
-
-def compare_and_set(request: kv_pb2.CompareAndSetRequest, result: Result) -> kv_pb2.CompareAndSetResponse:
-    assert isinstance(result, CompareAndSetResult), result
-    return kv_pb2.CompareAndSetResponse(
-        succeeded=result.succeeded, current=found(request.key, result.current)
-    )
-
-
-def batch_write(_request: kv_pb2.BatchWriteRequest, result: Result) -> kv_pb2.BatchWriteResponse:
-    assert isinstance(result, BatchWriteResult), result
-    return kv_pb2.BatchWriteResponse(existed=result.existed)
+def key_value(key: bytes, record: KvRecord) -> kv_pb2.KeyValue:
+    """Returns a record as an API message."""
+    writer = Writer()
+    write_key_value(writer, key, record)
+    return kv_pb2.KeyValue.FromString(writer.take())
 
 
 def found(key: bytes, record: KvRecord | None) -> kv_pb2.KeyValue | None:
-    """Returns a row as an API message; None if the key does not exist."""
+    """Like `key_value`, but returns None if the key does not exist."""
     return None if record is None else key_value(key, record)
+
+
+def of_result(request: Any, result: Result | TxnOperationResult, revision: int) -> Message:
+    """Returns the response to a command, or to an operation of a transaction, that ran at `revision`."""
+    match result:
+        case PutResult(previous=previous):
+            return kv_pb2.PutResponse(previous=found(request.key, previous))
+        case DeleteResult(deleted=existed, previous=previous):
+            return kv_pb2.DeleteResponse(deleted=existed, previous=found(request.key, previous))
+        case DeleteRangeResult(deleted=count, more=more):
+            return kv_pb2.DeleteRangeResponse(deleted=count, more=more)
+        case CompareAndSetResult(succeeded=succeeded, current=current):
+            return kv_pb2.CompareAndSetResponse(succeeded=succeeded, current=found(request.key, current))
+        case BatchWriteResult():
+            return kv_pb2.BatchWriteResponse(existed=result.existed)
+        case GetResult(record=record):
+            return kv_pb2.GetResponse(kv=found(request.key, record))
+        case RangeResult(rows=rows, count=count):
+            return kv_pb2.RangeResponse(kvs=[key_value(key, record) for key, record in rows], count=count)
+        case TxnResult():
+            return _of_txn(request, result, revision)
+        case GrantLeaseResult(lease_id=lease_id, ttl_ms=ttl_ms):
+            lease = lease_pb2.Lease(
+                lease_id=lease_id, ttl_ms=ttl_ms, remaining_ms=ttl_ms, create_revision=revision
+            )
+            return lease_pb2.GrantLeaseResponse(lease=lease)
+        case RevokeLeaseResult(deleted=count):
+            return lease_pb2.RevokeLeaseResponse(deleted=count)
+        case _:
+            raise AssertionError(f"{type(result).__name__} has no response")
+
+
+def _of_txn(request: kv_pb2.TxnRequest, result: TxnResult, revision: int) -> kv_pb2.TxnResponse:
+    """Returns the response of a transaction. It fits gRPC's limit, because the state machine refuses a
+    transaction whose results exceed about 3 MiB."""
+    response = kv_pb2.TxnResponse(succeeded=result.succeeded)
+    operations = request.success if result.succeeded else request.failure
+    for operation, each in zip(operations, result.results, strict=True):
+        kind = operation.WhichOneof("operation")
+        assert kind is not None
+        getattr(response.results.add(), kind).CopyFrom(of_result(getattr(operation, kind), each, revision))
+    return response

@@ -1,10 +1,10 @@
-"""LeaseService: grants, renewals and reads of leases, on any node."""
+"""LeaseService's renewals and reads. `kvraft.rpc.commands.writes` serves its grants and revocations."""
 
 # ruff: noqa: N802 - gRPC names the methods
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
+from collections.abc import AsyncIterator, Sequence
 from itertools import islice
 
 from kvraft.api import errors
@@ -32,28 +32,11 @@ KEYS_BYTES_MAX = 3 << 20
 class LeaseServicer:
     """Serves the leases of one node."""
 
-    def __init__(
-        self,
-        node: Serving,
-        headers: ResponseHeaders,
-        writes: Callable[[lease_pb2.GrantLeaseRequest], Awaitable[lease_pb2.GrantLeaseResponse]],
-        *,
-        reader_timeout_s: float,
-    ) -> None:
+    def __init__(self, node: Serving, headers: ResponseHeaders, *, reader_timeout_s: float) -> None:
         self._node = node
         self._headers = headers
         self._reader_timeout_s = reader_timeout_s
-        self._writes = writes
         self._renewals = Renewals(node)
-
-    # --- writes -------------------------------------------------------------------------------
-
-    async def GrantLease(
-        self, request: lease_pb2.GrantLeaseRequest, _context: Context
-    ) -> lease_pb2.GrantLeaseResponse:
-        response = await self._writes(request)
-        response.lease.create_revision = response.header.revision
-        return response
 
     # --- renewals -----------------------------------------------------------------------------
 

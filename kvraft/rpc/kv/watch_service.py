@@ -24,8 +24,8 @@ from kvraft.rpc.core.header import ResponseHeaders, header_field
 from kvraft.rpc.core.pacing import Wakeup
 from kvraft.rpc.core.rules import invalid
 from kvraft.rpc.core.watch_responses import PROGRESS_INTERVAL_S, Page, Response, WatchResponses
-from kvraft.rpc.kv.key_pages import key_value
 from kvraft.rpc.kv.kv_requests import check_range
+from kvraft.rpc.kv.kv_responses import key_value
 from kvraft.storage.interfaces import Change
 from kvraft.v1 import kv_pb2
 

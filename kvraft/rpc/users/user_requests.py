@@ -12,21 +12,15 @@ from collections.abc import Callable
 from functools import partial
 from typing import Any
 
-from google.protobuf.message import Message
-
 from kvraft.api import request_limits
 from kvraft.api.errors import RequestError
 from kvraft.api.operations import carried, operations
 from kvraft.api.protowire import Writer, field_size
-from kvraft.internal.v1 import command_pb2
 from kvraft.machine import fields
-from kvraft.machine.results import Result, UserDataResult
-from kvraft.machine.send_result import SendResult
 from kvraft.machine.users.commands import fixed_work
-from kvraft.rpc.admission import policy
 from kvraft.rpc.admission.calls import CALL
 from kvraft.rpc.auth import auth_requests
-from kvraft.rpc.core.rules import Write, encoded_request_id, invalid, within
+from kvraft.rpc.core.rules import Write, encoded_request_id, invalid
 from kvraft.rpc.users import import_requests
 from kvraft.rpc.users.accounts import contact_requests, prekey_requests, settings_requests
 from kvraft.rpc.users.admin import admin_requests
@@ -34,12 +28,11 @@ from kvraft.rpc.users.feeds import change_requests, push_requests
 from kvraft.rpc.users.groups import group_requests
 from kvraft.rpc.users.media import media_requests
 from kvraft.rpc.users.messages import message_requests
-from kvraft.rpc.users.messages.message_responses import show_sent
 from kvraft.rpc.users.sessions import session_requests
 from kvraft.rpc.validation import stored_ids
 from kvraft.rpc.validation.checks import IS_STORED
 from kvraft.rpc.validation.field_rules import check_of
-from kvraft.v1 import message_pb2, user_data_pb2
+from kvraft.v1 import user_data_pb2
 
 _CHECKS = {kind: check_of(request) for kind, request in carried(user_data_pb2.UserDataCommand).items()}
 """The validator of each command, by its field name in `UserDataCommand`."""
@@ -48,7 +41,7 @@ _OPERATIONS = operations()
 
 
 def user_data_command(kind: str, request: Any) -> Write:
-    """Validates a unary request and returns its command. A plain send is encoded directly. Raises
+    """Validates a request and returns its command. A plain send is encoded directly. Raises
     RequestError."""
     if kind == "send_message" and (write := message_requests.plain_command(request)) is not None:
         return write
@@ -63,38 +56,6 @@ def user_data_command(kind: str, request: Any) -> Write:
     writer.data(number, encoded)
     writer.fields(request_id)
     return Write(writer.take(), _OPERATIONS[type(request)].grows, fixed_work(kind))
-
-
-def fill_pipelined(command: user_data_pb2.UserDataCommand, request: user_data_pb2.UserDataCommand) -> bool:
-    """Admits and validates one request of a batch, and copies it to the empty `command`. Returns whether it
-    grows the state. Raises RequestError."""
-    kind = request.WhichOneof("command")
-    if kind is None:
-        raise invalid("command", "is not set or has an unknown type")
-    inner = getattr(request, kind)
-    try:
-        request_limits.check(inner)
-        policy.admit_part(inner)
-        if inner.HasField("request_id"):
-            raise invalid("request_id", "must not be set inside a batch; set it on the batch")
-        _check(kind, inner, _is_stored)
-    except RequestError as error:
-        raise within(kind, error) from None
-    command.CopyFrom(request)
-    command.DiscardUnknownFields()
-    return _OPERATIONS[type(inner)].grows
-
-
-def fill_batched_send(command: command_pb2.Command, request: message_pb2.SendMessageRequest) -> None:
-    """Like `fill_pipelined`, for a send. A plain one is not checked and copied field by field."""
-    if (write := message_requests.plain_command(request)) is None:
-        fill_pipelined(command.user_data, user_data_pb2.UserDataCommand(send_message=request))
-        return
-    try:
-        policy.admit_part(request)
-    except RequestError as error:
-        raise within("send_message", error) from None
-    command.MergeFromString(write.command)
 
 
 def check_command(command: user_data_pb2.UserDataCommand) -> None:
@@ -128,16 +89,3 @@ def _is_stored(request: Any, field: str, value: str) -> bool:
     call = CALL.get(None)
     state = None if call is None else call.state
     return state is not None and stored_ids.is_stored(state, request, field, value)
-
-
-def response_of(request: Any, result: Result) -> Message:
-    """Returns the response of a unary call, without a header."""
-    if isinstance(result, SendResult):
-        sent = message_pb2.SendMessageResponse()
-        show_sent(request, result, sent)
-        return sent
-    assert isinstance(result, UserDataResult), result
-    # The caller adds a header, so it gets a copy of the state machine's result.
-    response = type(result.response)()
-    response.CopyFrom(result.response)
-    return response

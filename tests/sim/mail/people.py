@@ -15,6 +15,7 @@ from tests.sim.history import Violation
 from tests.sim.mail.requests import Request
 from tests.sim.mail.story import Blocking, Sending, Story
 from tests.sim.timeline import MS_US
+from tests.unit.machine.users.user_store import service_view
 
 if TYPE_CHECKING:
     from tests.sim.host import World
@@ -149,7 +150,7 @@ class Sender:
             return
         if not isinstance(result, SendResult):
             raise Violation(f"{sending.message_id} was answered {result}")
-        result.fill_for_service(response := message_pb2.SendMessageResponse())
+        response = service_view(result)
         sending.returned = min(sending.returned, self._story.now())
         sending.answers.append(response)
         outcome = message_pb2.SendOutcome.Name(response.outcome).removeprefix("SEND_OUTCOME_")

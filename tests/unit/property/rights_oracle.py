@@ -27,7 +27,7 @@ from kvraft.machine.machine import BATCH_VERSION, Machine
 from kvraft.rpc.admission import policy
 from kvraft.rpc.admission.calls import CALL, Call, Calls
 from kvraft.rpc.auth.permissions import Rights
-from kvraft.rpc.commands.writes import TRANSLATIONS
+from kvraft.rpc.commands import writes
 from kvraft.v1 import auth_pb2, kv_pb2, operation_pb2
 from tests.unit.machine.plain_state import PlainState
 
@@ -214,7 +214,7 @@ class Oracle:
         is_wanting = not all(is_granted(need, granted) for need in needs(request))
         try:
             policy.admit(operations()[type(request)], request, self._call)
-            command = TRANSLATIONS[type(request)].to_command(request).command
+            command = writes.COMMANDS[type(request)](request).command
         except RequestError as error:
             if error.reason is not Reason.FORBIDDEN or not is_wanting:
                 raise AssertionError(f"refused, though all is granted: {request} under {grants}") from error

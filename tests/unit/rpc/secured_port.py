@@ -119,8 +119,8 @@ async def until(holds: Callable[[], object]) -> None:
 
 
 @asynccontextmanager
-async def secured_port() -> AsyncIterator[SecuredPort]:
-    server = new_server()
+async def secured_port(transport: str | None = None) -> AsyncIterator[SecuredPort]:
+    server = new_server(transport)
     secured = SecuredPort(server)
     await server.start()
     try:

@@ -292,7 +292,7 @@ def has_deletion_record(space: UserSpace, request: Change, revision: int) -> boo
 
 def check_row(row: bytes) -> None:
     """Raises one of `invariants.UNREADABLE` if a record is malformed."""
-    _result_of(row).fill_for_service(message_pb2.SendMessageResponse())
+    _result_of(row).details()
 
 
 def has_forgettable(state: StateReader, clock_ms: int) -> bool:

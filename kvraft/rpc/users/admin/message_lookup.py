@@ -92,8 +92,7 @@ def _send(state: StateReader, request: LookupMessageRequest, applied: int, clock
     """Returns the send that the deduplication record describes; None if there is no record."""
     if (record := _deduplication_record(state, request, clock_ms)) is None:
         return None
-    response = message_pb2.SendMessageResponse()
-    revision = record.result.fill_for_service(response)
+    response, revision = record.result.details(), record.result.revision
     results = {} if request.group_id else {each.device_id: each for each in response.device_results}
     if request.group_id:
         outcome = _in_group(state, request, revision, applied)

@@ -9,16 +9,19 @@ from typing import Any
 
 from google.protobuf.message import Message
 
+from kvraft.api import request_limits
 from kvraft.api.errors import RequestError
 from kvraft.api.reasons import Reason
 from kvraft.internal.v1 import command_pb2
-from kvraft.machine.results import Answer, Failed, ListResult
+from kvraft.machine.results import Answer, Failed, ListResult, Result
 from kvraft.machine.send_result import SendResult
 from kvraft.machine.users.core.rows import has_device
 from kvraft.machine.users.queues import queues
 from kvraft.node.cells.parts import ListOptions
 from kvraft.node.serving import Serving
 from kvraft.node.writes.refusals import request_error
+from kvraft.rpc.admission import policy
+from kvraft.rpc.admission.calls import CALL
 from kvraft.rpc.admission.redaction import visible_error
 from kvraft.rpc.cells.lists import list_across_cells
 from kvraft.rpc.cells.router import Router
@@ -30,13 +33,12 @@ from kvraft.rpc.users.delivery import ephemeral, pulling
 from kvraft.rpc.users.delivery.queue_pages import DeadLetterPage, QueuePage
 from kvraft.rpc.users.delivery.receive_service import ReceiveService
 from kvraft.rpc.users.messages import message_responses
-from kvraft.rpc.users.messages.message_requests import check_send
-from kvraft.rpc.users.messages.message_responses import show_sent
-from kvraft.rpc.users.user_requests import fill_batched_send
+from kvraft.rpc.users.messages.message_requests import check_send, plain_command
+from kvraft.rpc.users.user_requests import user_data_command
 from kvraft.rpc.users.user_service import UserService
 from kvraft.rpc.validation.field_rules import check_fields
 from kvraft.v1 import message_pb2
-from kvraft.wire.status import code_number
+from kvraft.wire.status import fill_error
 
 _LIST_QUEUES = message_pb2.DESCRIPTOR.services_by_name["MessageService"].methods_by_name["ListQueues"]
 _BATCH_OPTIONS = ListOptions(partial_after_s=1.5)
@@ -83,10 +85,11 @@ class MessageServicer(UserService):
         commands = batch.list.commands
         for position, each in enumerate(request.requests):
             try:
-                fill_batched_send(commands.add(), each)
+                write = _batched_command(each)
             except RequestError as error:  # unlike in a Pipeline batch, an invalid message fails alone
-                del commands[-1]
                 refused[position] = error
+            else:
+                commands.add().MergeFromString(write.command)
         revision = self._node.revision
         applied: Iterator[Answer] = iter(())
         if commands:
@@ -99,8 +102,7 @@ class MessageServicer(UserService):
             revision, applied = answer.revision, iter(answer.result.answers)
         response = message_pb2.BatchSendMessagesResponse()
         for position, each in enumerate(request.requests):
-            outcome = refused[position] if position in refused else next(applied)
-            _fill(response.results.add(), each, outcome)
+            _fill(response.results.add(), each, refused.get(position) or next(applied).result)
         accepted = max(result.response.header.revision for result in response.results)
         response.header.CopyFrom(self._headers.at(accepted or revision))
         return response
@@ -168,22 +170,26 @@ class MessageServicer(UserService):
         return message_pb2.ListDeadLettersResponse(header=header, dead_letters=found, next_page_token=token)
 
 
+def _batched_command(request: message_pb2.SendMessageRequest) -> rules.Write:
+    """Admits and validates one message of a batch, and returns its command. Raises RequestError."""
+    plain = plain_command(request)
+    if plain is None:  # a plain send has no list to limit
+        request_limits.check(request)
+    policy.admit_part(request)
+    rules.check_no_request_id(request)
+    return plain or user_data_command("send_message", request)
+
+
 def _fill(
     result: message_pb2.BatchSendMessagesResponse.Result,
     request: message_pb2.SendMessageRequest,
-    outcome: Answer | RequestError,
+    outcome: Result | RequestError,
 ) -> None:
     """Fills in the response or error for one message of a batch."""
-    if isinstance(outcome, Answer):
-        if isinstance(outcome.result, SendResult):
-            show_sent(request, outcome.result, result.response)
-            return
-        assert isinstance(outcome.result, Failed), outcome
-        outcome = request_error(outcome.result)
-    outcome = visible_error(outcome)
-    result.error.code = code_number(outcome.reason)
-    result.error.reason = outcome.reason.name
-    result.error.message = str(outcome)
-    result.error.metadata.update(outcome.metadata)
-    if outcome.applied == "unknown":
-        result.error.metadata["applied"] = "unknown"
+    if isinstance(outcome, SendResult):
+        result.response.MergeFromString(outcome.response(request))
+        result.response.header.revision = outcome.revision
+        return
+    assert isinstance(outcome, Failed | RequestError), outcome
+    error = request_error(outcome) if isinstance(outcome, Failed) else outcome
+    fill_error(result.error, visible_error(error, CALL.get()))

@@ -1,4 +1,4 @@
-from kvraft.api.protowire cimport Writer, field_size
+from kvraft.api.protowire cimport Writer
 from kvraft.machine cimport fields
 from kvraft.machine.plain cimport Outgoing, of_send_request
 from kvraft.rpc.validation.checks cimport (
@@ -8,8 +8,6 @@ from kvraft.rpc.validation.checks cimport (
 cpdef check_send(request)
 cpdef bint is_valid_plain(Outgoing message)
 cpdef write_plain_command(Writer writer, Outgoing message)
-cpdef Py_ssize_t plain_command_size(Outgoing message)
-cdef Py_ssize_t _request_size(Outgoing message)
 cpdef check_message(message)
 cdef _check_origin(message_id, sender_id, sender_device_id)
 cdef _check_content(kind, payload)

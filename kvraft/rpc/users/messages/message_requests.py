@@ -19,7 +19,7 @@ from kvraft.api.limits import (
     URI_BYTES_MAX,
 )
 from kvraft.api.media_uris import NOT_IN_FILE_NAME
-from kvraft.api.protowire import Writer, field_size
+from kvraft.api.protowire import Writer
 from kvraft.machine import fields
 from kvraft.machine.plain import Outgoing, of_send_request
 from kvraft.machine.work import RECIPIENT_WORK
@@ -173,27 +173,15 @@ def plain_command(request: message_pb2.SendMessageRequest) -> Write | None:
 
 def write_plain_command(writer: Writer, message: Outgoing) -> None:
     """Writes the fields of the `Command` of a plain send."""
-    size = _request_size(message)
-    writer.header(fields.Command_user_data, field_size(fields.UserDataCommand_send_message, size))
-    writer.header(fields.UserDataCommand_send_message, size)
+    user_data = writer.begin(fields.Command_user_data)
+    request = writer.begin(fields.UserDataCommand_send_message)
     writer.data(fields.SendMessageRequest_message, message.encoded)
     writer.integer(fields.SendMessageRequest_view, message.view)
     writer.integer(fields.SendMessageRequest_keep_history, message.keep_history)
     writer.integer(fields.SendMessageRequest_copy_to_sender, message.copy_to_sender)
     writer.integer(fields.SendMessageRequest_first_receipt_only, message.first_receipt_only)
-
-
-def plain_command_size(message: Outgoing) -> int:
-    """Returns how many bytes `write_plain_command` writes."""
-    size = _request_size(message)
-    return field_size(fields.Command_user_data, field_size(fields.UserDataCommand_send_message, size))
-
-
-def _request_size(message: Outgoing) -> int:
-    """Returns the encoded size of a plain SendMessageRequest. Each option that is set takes 2 bytes."""
-    options = (1 if message.view else 0) + message.keep_history + message.copy_to_sender
-    options += message.first_receipt_only
-    return field_size(fields.SendMessageRequest_message, len(message.encoded)) + 2 * options
+    writer.end(request)
+    writer.end(user_data)
 
 
 def check_message(message: message_pb2.Message) -> None:

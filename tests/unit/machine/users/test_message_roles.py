@@ -12,7 +12,6 @@ from kvraft.machine.caller import END_USER
 from kvraft.machine.send_result import SendResult
 from kvraft.machine.users.history import conversations, entry_blocks, packing
 from kvraft.machine.users.queues import open_queue, queues
-from kvraft.rpc.users.messages.message_responses import show_sent
 from kvraft.v1 import admin_pb2, message_pb2, push_pb2
 from kvraft.v1.message_pb2 import Message
 from tests.unit.machine.users.history_store import GROUP, HistoryStore, destination
@@ -52,12 +51,10 @@ def alerts(store: HistoryStore) -> list[str]:
 
 def answer(store: HistoryStore, **fields: Any) -> message_pb2.SendMessageResponse:
     """Sends a message, and returns what an end user is told apart from its revision."""
-    request, response = store.request(**fields), message_pb2.SendMessageResponse()
+    request = store.request(**fields)
     result = store.apply(command_pb2.Command(user_data={"send_message": request})).result
     assert isinstance(result, SendResult), result
-    show_sent(request, result, response)
-    response.ClearField("header")
-    return response
+    return message_pb2.SendMessageResponse.FromString(result.response(request))
 
 
 # --- replies --------------------------------------------------------------------------------------

@@ -13,6 +13,7 @@ from kvraft.machine.send_result import accepted
 from kvraft.machine.users.queues.queue_rows import EntryRow, QueueRow, failures_of
 from kvraft.rpc.users.messages.message_requests import COLLAPSE_KEY_BYTES_MAX
 from kvraft.v1 import message_pb2
+from tests.unit.machine.users.user_store import service_view
 
 USER, DEVICE = "ü" * (limits.USER_ID_BYTES_MAX // 2), "d" * limits.DEVICE_ID_BYTES_MAX
 BOUNDED = {
@@ -51,7 +52,7 @@ def test_send_response_is_stored_until_an_erasure() -> None:
     result = accepted(message_pb2.SEND_OUTCOME_QUEUED, 8, 1_500, 1)
     result.add_device("phone", limits.NUMBER_MAX)
     result.add_device(DEVICE, None, USER)
-    result.as_duplicate().fill_for_service(told := message_pb2.SendMessageResponse(), "bob")
+    told = service_view(result.as_duplicate(), "bob")
     assert (told.duplicate, told.header.revision, told.accept_time.ToMilliseconds()) == (True, 8, 1_500)
     assert list(told.device_results) == [
         message_pb2.DeviceResult(user_id="bob", device_id="phone", seq=limits.NUMBER_MAX),

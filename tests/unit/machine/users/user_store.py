@@ -20,6 +20,14 @@ START_MS = 1_700_000_000_000
 TTL_MS = 10_000
 
 
+def service_view(result: SendResult, user_id: str = "") -> message_pb2.SendMessageResponse:
+    """Returns the whole response to a send. `user_id` is the recipient of a direct message."""
+    request = message_pb2.SendMessageRequest(message={"user_id": user_id}, view="SEND_VIEW_SERVICE")
+    response = message_pb2.SendMessageResponse.FromString(result.response(request))
+    response.header.revision = result.revision
+    return response
+
+
 class UserStore:
     """Its leader has a clock that the test moves."""
 
@@ -48,8 +56,7 @@ class UserStore:
         if isinstance(result, Failed):
             return result.reason
         if isinstance(result, SendResult):
-            result.fill_for_service(response := message_pb2.SendMessageResponse())
-            return response
+            return service_view(result)
         assert isinstance(result, UserDataResult)
         assert result.kind == kind
         return result.response

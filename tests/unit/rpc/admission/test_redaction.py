@@ -42,7 +42,7 @@ def test_the_errors_in_a_batch_of_sends_are_redacted(monkeypatch: pytest.MonkeyP
 
     async def story() -> None:
         async with secured_port() as port:
-            monkeypatch.setattr(message_service, "fill_batched_send", refuse)
+            monkeypatch.setattr(message_service, "_batched_command", refuse)
             send = message_pb2_grpc.MessageServiceStub(port.channel).BatchSendMessages
             message = {"message_id": "1", "user_id": "ann", "content_type": "CONTENT_TYPE_TEXT"}
             request = message_pb2.BatchSendMessagesRequest(requests=[{"message": message}])

@@ -15,8 +15,9 @@ from kvraft.machine import plain
 from kvraft.machine.send_result import SendResult
 from kvraft.rpc.admission.calls import CALL, Call, Calls
 from kvraft.rpc.batching import pipeline_requests
+from kvraft.rpc.commands import responses
 from kvraft.rpc.users import user_requests
-from kvraft.v1.message_pb2 import SendMessageRequest
+from kvraft.v1.message_pb2 import SendMessageRequest, SendMessageResponse
 from kvraft.v1.pipeline_pb2 import PipelineResponse, WriteBatch, WriteCommand
 from tests.unit.machine import varied_log
 from tests.unit.machine.users.message_store import MessageStore
@@ -43,7 +44,10 @@ def outcome(batch: WriteBatch, store: MessageStore) -> object:
     calls = Calls()
     CALL.set(Call(calls, "test"))
     try:
-        return pipeline_requests.write_command(batch, store.state), dict(calls.meters.operations)
+        builder = pipeline_requests.ListBuilder(batch)
+        while not builder.step(store.state):
+            pass
+        return builder.result(), dict(calls.meters.operations)
     except RequestError as error:
         return f"{error.reason.name} {error.field}: {error}"
 
@@ -69,11 +73,13 @@ def test_scanning_changes_neither_commands_nor_errors() -> None:
         (write, _), _ = expected
         command = Command.FromString(write.command)
         assert command.SerializeToString() == write.command, "a retry must have the same fingerprint"
-        answers, response = store.apply(command).result.answers, PipelineResponse()
-        pipeline_requests.write_results(response, batch.commands, answers)
+        answers = store.apply(command).result.answers
+        response = PipelineResponse.FromString(pipeline_requests.write_results(commands, answers, None))
         for each, answer, result in zip(commands, answers, response.results, strict=True):
             if isinstance(answer.result, SendResult):
-                sent = user_requests.response_of(each.user_data.send_message, answer.result)
+                sent = SendMessageResponse.FromString(
+                    responses.unary(each.user_data.send_message, answer, b"")
+                )
                 assert (result.revision, result.user_data.send_message) == (sent.header.revision, sent)
                 seen["sent"] += 1
             else:

@@ -19,7 +19,7 @@ from kvraft.internal.v1 import command_pb2
 from kvraft.node.admission.submissions import LIST_WORK_MAX
 from kvraft.node.connection_limits import ConnectionLimit
 from kvraft.rpc.batching.shedding import PERIOD_MS_MAX
-from kvraft.v1 import kv_pb2, kv_pb2_grpc, lease_pb2, message_pb2, message_pb2_grpc
+from kvraft.v1 import kv_pb2, kv_pb2_grpc, message_pb2, message_pb2_grpc
 from tests.support.fakes.servers import needs_nghttp2
 from tests.unit.rpc.secured_port import secured_port, until
 
@@ -148,7 +148,8 @@ def test_gets_of_several_connections_share_one_read_index(run):
 
 def test_a_batched_get_has_the_response_of_its_ordinary_handler(run):
     async def story(batch):
-        await batch.port.ask("admin", lease_pb2.GrantLeaseRequest(ttl_ms=60_000, lease_id=7))
+        grant = command_pb2.Command(grant_lease={"ttl_ms": 60_000, "lease_id": 7})
+        await batch.node.write(grant.SerializeToString(), grows_state=True)
         for key, value, lease_id in ((b"a", b"", 0), (b"b", b"1", 0), (b"b", bytes(300), 7)):
             await batch.outcomes([put(batch.kv[0], key, value, lease_id=lease_id)])
         for key in (b"a", b"b", b"missing"):

@@ -9,7 +9,7 @@ import pytest
 
 from kvraft.api.errors import RequestError
 from kvraft.internal.v1.command_pb2 import Command
-from kvraft.rpc.commands.writes import TRANSLATIONS
+from kvraft.rpc.commands.writes import COMMANDS
 from kvraft.v1 import kv_pb2, message_pb2, session_pb2
 from tests.unit.rpc.batching.test_pipeline_requests import not_plain
 
@@ -37,7 +37,7 @@ def command_of(request, request_id) -> bytes:
     request = type(request).FromString(request.SerializeToString())
     if request_id is not None:
         request.request_id.CopyFrom(type(request.request_id)(**request_id))
-    translate = TRANSLATIONS[type(request)].to_command
+    translate = COMMANDS[type(request)]
     write = translate(request)
     assert translate(not_plain(request))[:2] == write[:2]
     assert request.HasField("request_id") == (request_id is not None)
