@@ -146,8 +146,8 @@ class LeaderRoute:
         self._nodes.leader.forget(endpoint.address)
 
     async def wait_for_successor(self, endpoint: Endpoint) -> None:
-        """Waits until a stream should leave its node: that has stalled, another leads, or the leader no
-        longer needs a relay."""
+        """Waits until a stream should leave its node: the node has stalled, or the leader can be reached
+        directly by another route. A relayed stream of workers stays until a stall (`note_request`)."""
         should_leave, used = asyncio.Event(), Target(endpoint.address, endpoint.is_relay)
 
         def on_stall() -> None:
