@@ -84,6 +84,14 @@ def lose_the_keys(reader: Reader) -> None:
     assert "received from helm-test-ann" in helm("test", "chat", "--logs")
 
 
+def upgrade_under_a_full_quota(reader: Reader) -> None:
+    """Helm itself creates a Secret, so only the records of the keys are limited."""
+    kubectl("create", "quota", "full", "--hard=configmaps=1")
+    eventually(lambda: get("quota/full")["status"].get("used"))
+    helm("upgrade", "chat", reader.directory / "app", "--reuse-values", "--wait", "--wait-for-jobs")
+    kubectl("delete", "quota", "full")
+
+
 def test_the_manual_leaves_the_parents_objects_alone(reader: Reader) -> None:
     sources.publish(ROOT)
     kubectl("create", "namespace", NAMESPACE)
@@ -96,6 +104,7 @@ def test_the_manual_leaves_the_parents_objects_alone(reader: Reader) -> None:
     reader.follow(KUBERNETES, "Keys and credentials")
     kvctl("put", "greeting", "hello")
 
+    upgrade_under_a_full_quota(reader)
     lose_the_keys(reader)
     reader.follow(RECOVERY, "Restore on Kubernetes", replacing=IN_THE_PARENT)
     assert "hello" in eventually(lambda: kvctl("get", "greeting"), 60)

@@ -1,10 +1,12 @@
-"""Messengers of the last release are upgraded under load: one with `defaults`, and one secured by hand."""
+"""Messengers of the last release are upgraded under load: one with `defaults`, which is then restored,
+and one secured by hand."""
 
 from __future__ import annotations
 
 import base64
 import json
 import re
+import time
 from collections.abc import Callable
 from pathlib import Path
 
@@ -19,10 +21,19 @@ from tests.deploy.kube.cache import ROOT
 from tests.deploy.kube.faults import kill
 from tests.deploy.kube.images import REPOSITORY
 from tests.deploy.kube.kubectl import apply, get, helm, kubectl
-from tests.deploy.kube.messenger import PAUSE_MAX_S, await_pods, configure_ingress, kvctl, leader
+from tests.deploy.kube.messenger import (
+    ARCHIVE_LAG_S,
+    PAUSE_MAX_S,
+    RECOVERY,
+    await_pods,
+    configure_ingress,
+    kvctl,
+    leader,
+)
 from tests.deploy.kube.prober import ACCEPTED, Prober
 from tests.deploy.lab.commands import eventually
 from tests.deploy.lab.load import Issuer, Load
+from tests.deploy.lab.reader import Reader
 
 NAMESPACE = "upgrade"
 """Its names are cached for 30 s, as in a real cluster: see node/Corefile."""
@@ -89,6 +100,15 @@ FAULTS = {
 }
 
 
+def restore(reader: Reader) -> None:
+    """The archive begins with the last release's files, and its key is that release's."""
+    time.sleep(ARCHIVE_LAG_S)
+    reader.follow(
+        RECOVERY, "Restore on Kubernetes", replacing={"until kubectl exec": "# with one cell, not:"}
+    )
+    await_pods()
+
+
 def install_as_recommended(release: Path, values: Path) -> Issuer:
     """Installs the first values file of the release's own manual."""
     manual = (release / "docs" / "operating" / "kubernetes.md").read_text()
@@ -123,13 +143,13 @@ def install_and_secure_by_hand(release: Path, values: Path) -> Issuer:
     ids=["recommended", "secured by hand"],
 )
 def test_an_upgrade_and_lost_pods_lose_nothing_and_pause_briefly(
-    install: Callable[[Path, Path], Issuer], faults: dict[str, Callable[[], None]], tmp_path: Path
+    install: Callable[[Path, Path], Issuer], faults: dict[str, Callable[[], None]], reader: Reader
 ) -> None:
     new_image = sources.publish(ROOT)
     old = sources.publish_last_release()
     kubectl("create", "namespace", NAMESPACE)
     kubectl("config", "set-context", "--current", "--namespace", NAMESPACE)
-    values = tmp_path / "values.yaml"
+    values = reader.directory / "values.yaml"
     issuer = install(old, values)
     configure_ingress()
 
@@ -147,5 +167,8 @@ def test_an_upgrade_and_lost_pods_lose_nothing_and_pause_briefly(
                 await_pods()
         load.stop()
         load.verify_stored()
+        if install is install_as_recommended:
+            restore(reader)
+            load.verify_stored()
         prober.verify()
     print(f"{load.ledger.acknowledged} messages were acknowledged")
