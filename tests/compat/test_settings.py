@@ -105,9 +105,7 @@ def test_a_gateway_accepts_the_recommended_settings(source: str, tmp_path: Path)
 
 def test_a_push_worker_accepts_the_recommended_settings(tmp_path: Path) -> None:
     (tmp_path / "vapid.pem").write_bytes(pem_of(new_key()))
-    assert push_config(
-        write_toml(tmp_path / "push.toml", recommended("push"), PROVIDER), KVRAFT_ENDPOINTS="a:1"
-    ).providers
+    assert push_config(write_toml(tmp_path / "push.toml", recommended("push"), PROVIDER)).providers
 
 
 def as_flags(values: dict[str, object]) -> list[str]:

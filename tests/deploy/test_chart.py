@@ -307,6 +307,10 @@ def test_a_push_worker_finds_its_files_and_reaches_the_nodes(tmp_path: Path) -> 
     mounts["config"].mkdir(parents=True)
     (mounts["config"] / "push.toml").write_text(found["ConfigMap/chat-push"]["data"]["push.toml"])
     keys.create_p256(mounts["config"] / "vapid.pem")
+    for volume, names in {"clients": ("ca.crt", "tls.crt", "tls.key"), "token": ("token",)}.items():
+        mounts[volume].mkdir(parents=True)
+        for name in names:
+            (mounts[volume] / name).touch()
     config = push_config(tmp_path / container["args"][1].removeprefix("--config=/"))
     assert config.providers["web"].allowed_hosts == ("push.example.org",)
     assert not config.badge_excludes_muted

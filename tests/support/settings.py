@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import tomllib
 from pathlib import Path
 
 import click
@@ -19,5 +20,7 @@ def from_flags(cls: type[SettingsT], command: click.Command, *words: str) -> Set
     return reader.load(cls, flags.pop("file", None), {}, flags)
 
 
-def push_config(file: Path, **variables: str) -> Config:
-    return reader.load(Config, file, variables, {})
+def push_config(file: Path) -> Config:
+    """Returns the settings in a file, which may omit the endpoints."""
+    has_endpoints = "endpoints" in tomllib.loads(file.read_text())
+    return reader.load(Config, file, {} if has_endpoints else {"KVRAFT_ENDPOINTS": "127.0.0.1:1"}, {})

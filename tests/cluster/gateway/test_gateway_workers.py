@@ -170,6 +170,17 @@ def test_the_others_take_over_while_a_worker_cannot_start(tmp_path: Path) -> Non
         until(lambda: gateway.ask("GET", "/v1/keys/a").status == 403, "a later replacement serves")
 
 
+def test_a_replaced_worker_has_the_settings_that_were_validated(tmp_path: Path) -> None:
+    log, config, (port,) = tmp_path / "log", tmp_path / "gateway.toml", free_ports(1)
+    config.write_text("sse_online = true")
+    with running(log, port, f"--config={config}") as gateway:
+        wait_for_workers(gateway, log)
+        config.write_text("broken")
+        os.kill(worker_pids(log)[0], signal.SIGKILL)
+        until(lambda: log.read_text().count("listening") == 3, "the replacement serves")
+        assert "invalid TOML" not in log.read_text()
+
+
 def test_a_hung_worker_is_replaced(tmp_path: Path) -> None:
     log, (port,) = tmp_path / "log", free_ports(1)
     with running(log, port) as gateway:
