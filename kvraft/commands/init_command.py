@@ -320,7 +320,7 @@ def _restore_from(
     """Creates a deployment from another's archive. Without hosts, it restores again into such a one."""
     from kvraft.commands.apply import restoring
     from kvraft.commands.init import files
-    from kvraft.commands.init.additions import Existing, settings_of
+    from kvraft.commands.init.additions import Existing, effective_settings
     from kvraft.commands.init.instructions import Instructions
     from kvraft.commands.init.new_site import Original
 
@@ -331,7 +331,9 @@ def _restore_from(
     if not hosts:
         if not path.exists():
             raise click.UsageError("Missing argument 'HOST...'.")
-        flags["cluster_name"] = settings_of(Existing(path, None).nodes[0]).get("cluster_name")
+        flags["cluster_name"] = effective_settings(Existing(path, None).nodes[0].directory).get(
+            "cluster_name"
+        )
     key = text_files.read_key(flags["encryption_key"] or path / BACKUP_KEY)
     s3, name = (flags["s3_endpoint"], flags["s3_region"]), flags["cluster_name"]
     original = Original.read(
@@ -354,7 +356,7 @@ def _restore_from(
         if not (path / _UNFINISHED).exists():
             original.check_includes(existing.nodes)
         stores = (
-            settings_of(node).get(each)
+            effective_settings(node.directory).get(each)
             for node in existing.nodes
             for each in ("backup_directory", "backup_archive_store")
         )

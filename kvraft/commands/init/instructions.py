@@ -6,7 +6,7 @@ import shlex
 from collections.abc import Iterable, Iterator, Sequence
 from pathlib import Path
 
-from kvraft.commands.init.additions import PUSH_PRINCIPAL, settings_of
+from kvraft.commands.init.additions import PUSH_PRINCIPAL, effective_settings, settings_of
 from kvraft.commands.init.deployment import (
     BACKUP_KEY,
     HOST,
@@ -112,7 +112,7 @@ class Instructions:
             if any(self._shown.glob("push*/push.toml")):
                 summary.append(f"Each push worker needs a new one from `kvctl token add {PUSH_PRINCIPAL}`.")
             commands += _joining(nodes, is_backup=is_backup)
-            commands += ["media adopt"] if "media_store" in settings_of(nodes[0]) else []
+            commands += ["media adopt"] if "media_store" in effective_settings(nodes[0].directory) else []
         start = ["The nodes have started. Now run:"] if nodes[0].uses_systemd else self._start(restored)
         return _text(summary, [*start, *self._kvctl(*(f"{each} --timeout 60" for each in commands))])
 
