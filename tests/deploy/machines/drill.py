@@ -24,7 +24,7 @@ Imitated:  machines (namespaces on one kernel and one clock, with overlays as ro
            unsynchronized writes survive), the file server (FUSE over a shared directory), DNS (/etc/hosts),
            the package indexes (local directories) and the hook's back end. After pip has run once for a
            version, other machines get a copy of its virtual environment. The last release runs interpreted,
-           on today's dependencies.
+           on today's dependencies where it can. So does the checkout, unless the drill runs on Python 3.11.
 Missing:   cgroup controllers, udev, NFS, S3, a firewall, SELinux, push providers and other distributions."""
 SECOND_FILES = ("test_upgrades.py", "test_scaling.py", "test_own_setups.py")
 """They take about as long as the others do after the first test."""

@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 import shutil
 import sys
+import sysconfig
 from pathlib import Path
 
 from tests.compat.releases import COMMITS, EARLIER, unpack
@@ -24,15 +25,16 @@ def prepare() -> None:
     """Repeats no finished step, but always builds the checkout's wheels."""
     os.umask(0o022)  # the machines have other users
     system = (DEBIAN_RELEASE, (HERE / "debian.sh").read_text())
-    wheels = ((ROOT / LOCK).read_text(), *dependencies(ROOT, EXTRAS))
+    wheels = (PYTHON, (ROOT / LOCK).read_text(), *dependencies(ROOT, EXTRAS))
     once(CACHE, "debian", system, _create_system)
-    once(CACHE, "wheels", wheels, _download_wheels)
-    once(CACHE, "release", (COMMITS[LAST_RELEASE], *wheels), _build_release)
+    once(CACHE, "release", (COMMITS[LAST_RELEASE],), _build_release)
+    once(CACHE, "wheels", (COMMITS[LAST_RELEASE], *wheels), _download_wheels)
     print("building the wheels ...", flush=True)
     earlier = _wheels()
     shutil.rmtree(DIST, ignore_errors=True)
     _build(ROOT, DIST, KVRAFT_COMPILE="0")
-    _build(ROOT, DIST)  # with the binaries that `make extensions` has cached
+    if sysconfig.get_python_version() == PYTHON:  # the machines cannot use the binaries of another
+        _build(ROOT, DIST)  # with those that `make extensions` has cached
     if _wheels() != earlier:
         shutil.rmtree(IMAGE, ignore_errors=True)
 
@@ -58,12 +60,18 @@ def _create_system() -> None:
 
 
 def _download_wheels() -> None:
+    """Downloads the locked dependencies, and other versions only where the last release needs them."""
     wheels = MIRROR / "wheels"
     _replace("wheels", wheels, IMAGE)
-    pip, options = (sys.executable, "-m", "pip"), ("--quiet", "--constraint", ROOT / LOCK)
-    run_quietly(*pip, "wheel", *options, "--no-deps", "--wheel-dir", wheels, *WITHOUT_WHEELS)
+    pip, locked = (sys.executable, "-m", "pip"), ("--constraint", ROOT / LOCK)
+    run_quietly(*pip, "wheel", *locked, "--no-deps", "--wheel-dir", wheels, *WITHOUT_WHEELS)
+    # pip would evaluate markers for this Python instead of Debian's. uv prefers its last output.
+    resolved, extras = wheels / "requirements.txt", [f"--extra={each}" for each in EXTRAS]
+    resolve = (sys.executable, "-m", "uv", "pip", "compile", "--python-version", PYTHON, "-o", resolved)
     for_debian = ("--python-version", PYTHON, "--only-binary=:all:", "--find-links", wheels)
-    run_quietly(*pip, "download", *options, *for_debian, "--dest", wheels, *dependencies(ROOT, EXTRAS))
+    for tree, constraints in ((ROOT, locked), (RELEASE, ())):
+        run_quietly(*resolve, *extras, *constraints, "pyproject.toml", cwd=tree)
+        run_quietly(*pip, "download", "--no-deps", *for_debian, "--dest", wheels, "-r", resolved)
 
 
 def _build(tree: Path, dist: Path, **variables: str) -> None:
