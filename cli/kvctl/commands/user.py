@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import time
-from collections.abc import Callable
 from datetime import datetime
 from pathlib import Path
 from typing import IO, TYPE_CHECKING
@@ -23,7 +22,7 @@ from kvctl.printing.objects import fields_of
 from kvctl.printing.output import Columns, Table, print_note, show, to_document, warn
 from kvctl.process.files import open_output
 from kvctl.settings import Command, Settings, pass_settings
-from kvctl.sharding.cell_erasure import CellErasure, of_all_members
+from kvctl.sharding.cell_erasure import CellErasure
 from kvctl.sharding.cells import CELL_ID, known_map, selected
 from kvraft.api.shards import shard_of
 from kvraft.api.units import size_text
@@ -180,7 +179,7 @@ def erase(settings: Settings, *, user_id: str, wait: bool, now: bool, yes: bool,
     if not yes and not confirm(f"Erase user {user_id!r} with all devices, contacts and messages?"):
         raise Failure("nothing was erased", exit_code=ExitCode.USAGE, reason="NOT_CONFIRMED")
     with connect(settings) as client:
-        if known_map(client).is_sharded:
+        if (shard_map := known_map(client)).is_sharded:
             _erase_in_cell(settings, client, user_id, note, wait=wait or now, now=now)
             return
         erased = client.admin.erase_user(user_id, note=note)
@@ -189,7 +188,8 @@ def erase(settings: Settings, *, user_id: str, wait: bool, now: bool, yes: bool,
         else:
             show(settings, erased, "there is no such user; nothing was changed")
         if (wait or now) and erased.erasure_id:
-            _wait_unsharded(settings, client, erased.erasure_id, now=now)
+            with CellErasure(settings, client, shard_map, 0, erased.erasure_id) as cells:
+                _wait(settings, cells, now=now)
 
 
 def _erase_in_cell(
@@ -211,8 +211,8 @@ def _erase_in_cell(
         return
     if cell_id is None:
         raise _not_clean("the shard may have moved; continue with 'kvctl user erasure'")
-    with CellErasure(settings, before, cell_id, erased.erasure_id) as cells:
-        _wait(cells.progress, cells.force if now else None, settings)
+    with CellErasure(settings, client, before, cell_id, erased.erasure_id) as cells:
+        _wait(settings, cells, now=now)
 
 
 def _stayed(client: SyncClient, user_id: str, cell_id: int) -> bool:
@@ -250,17 +250,11 @@ def erasure(settings: Settings, *, erasure_id: int, cell_id: int | None, now: bo
         if shard_map.is_sharded and cell_id is None:
             raise click.UsageError("the cluster is sharded, and erasure IDs are per cell: pass --cell")
         (cell,) = selected(shard_map, cell_id)
-        if cell is None:
+        with CellErasure(settings, client, shard_map, cell.cell_id if cell else 0, erasure_id) as cells:
             if now:
-                _wait_unsharded(settings, client, erasure_id, now=True)
+                _wait(settings, cells, now=True)
                 return
-            answers = _unsharded_progress(settings, client, erasure_id)
-        else:
-            with CellErasure(settings, shard_map, cell.cell_id, erasure_id) as cells:
-                if now:
-                    _wait(cells.progress, cells.force, settings)
-                    return
-                answers = cells.progress()
+            answers = cells.progress()
     show(settings, objects_of(answers), Table(_PROGRESS, answers.items()), without=("header",))
     if not all(map(_is_clean, answers.values())):
         _warn_of_replaced_data(answers, set())
@@ -280,20 +274,9 @@ def _write_export(client: SyncClient, user_id: str, note: str, file: IO[bytes]) 
     return count
 
 
-def _wait_unsharded(settings: Settings, client: SyncClient, erasure_id: int, *, now: bool) -> None:
-    force = (lambda _: client.admin.force_rewrite()) if now else None
-    _wait(lambda: _unsharded_progress(settings, client, erasure_id), force, settings)
-
-
-def _unsharded_progress(settings: Settings, client: SyncClient, erasure_id: int) -> _Answers:
-    return of_all_members(settings, client, lambda each: each.admin.erasure(erasure_id))
-
-
-def _wait(
-    progress: Callable[[], _Answers], force: Callable[[list[str]], object] | None, settings: Settings
-) -> None:
-    """Waits until all nodes are clean, and reports each change to stderr. `force` receives the endpoints
-    whose rewrite must be forced: a cell can learn of the erasure late, or need a second rewrite.
+def _wait(settings: Settings, cells: CellErasure, *, now: bool) -> None:
+    """Waits until all nodes are clean, and reports each change to stderr. With `now`, it forces each rewrite
+    that becomes pending: a cell can learn of the erasure late, or need a second rewrite.
 
     Raises Failure if a node stays unreachable for the timeout, and no other has a rewrite ahead."""
     from kvraft.client import Erasure, KvraftError, PermissionDenied
@@ -301,7 +284,7 @@ def _wait(
     said, seen, forced, named = "", set[tuple[str, int]](), set[tuple[str, int]](), set[str]()
     deadline_s = time.monotonic() + settings.timeout_s
     while True:
-        answers = progress()
+        answers = cells.progress()
         if denied := next((each for each in answers.values() if isinstance(each, PermissionDenied)), None):
             raise _not_clean(f"--wait needs the permission admin:cluster: {denied}")
         clean = sum(map(_is_clean, answers.values()))
@@ -315,10 +298,13 @@ def _wait(
         }
         # One poll later, a rewrite also covers the outbox entries of the erasure.
         unforced, seen = (seen & pending.keys()) - forced, set(pending)
-        if force is not None and unforced:
-            _force(force, [endpoint for endpoint, _ in unforced])
+        if now and unforced:
+            try:
+                cells.force(endpoint for endpoint, _ in unforced)
+            except KvraftError as error:
+                raise _not_clean(f"the rewrite could not be forced: {error}") from None
             forced |= unforced
-        elif force is None and pending:
+        elif not now and pending:
             text += f"; the last rewrite is due at {time_text(max(pending.values()))}"
         if text != said and not settings.as_json:
             print_note(text)
@@ -347,15 +333,6 @@ def _warn_of_replaced_data(answers: _Answers, named: set[str]) -> None:
             warn(
                 f"{endpoint} keeps data from before a restore or recovery; to continue, delete {paths} there"
             )
-
-
-def _force(force: Callable[[list[str]], object], endpoints: list[str]) -> None:
-    from kvraft.client import KvraftError
-
-    try:
-        force(endpoints)
-    except KvraftError as error:
-        raise _not_clean(f"the rewrite could not be forced: {error}") from None
 
 
 def _not_clean(cause: str) -> Failure:

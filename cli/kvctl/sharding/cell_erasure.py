@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING
 
 from kvctl.cluster.endpoints import answering
 from kvctl.settings import Settings
-from kvctl.sharding.cells import connect_cell, find_cell
+from kvctl.sharding.cells import connect_cell
 from kvctl.sharding.unlisted import query_at
 
 if TYPE_CHECKING:
@@ -20,7 +20,7 @@ _LONG_AGO = datetime.fromtimestamp(0, UTC)
 """Stands for the time of an erasure that has left the audit log."""
 
 
-def of_all_members(
+def _of_all_members(
     settings: Settings, client: SyncClient, query: Callable[[SyncClient], dict[str, Erasure | KvraftError]]
 ) -> dict[str, Erasure | KvraftError]:
     """Returns the progress or error of the endpoints, and of every other member of their cell.
@@ -48,16 +48,18 @@ def of_all_members(
 class CellErasure(ExitStack):
     """A context manager with a connection to each cell."""
 
-    def __init__(self, settings: Settings, shard_map: ShardMap, cell_id: int, erasure_id: int) -> None:
-        """`cell_id`: the cell that made the erasure. Raises Failure."""
+    def __init__(
+        self, settings: Settings, client: SyncClient, shard_map: ShardMap, cell_id: int, erasure_id: int
+    ) -> None:
+        """`cell_id` is the cell that made the erasure, which is 0 in an unsharded cluster. Raises Failure."""
         super().__init__()
-        self._settings = settings
-        self._cell_id, self._erasure_id = find_cell(shard_map, cell_id).cell_id, erasure_id
+        self._settings, self._cell_id, self._erasure_id = settings, cell_id, erasure_id
+        self._is_sharded = shard_map.is_sharded
         with ExitStack() as stack:
             self._clients = {
                 cell.cell_id: stack.enter_context(connect_cell(settings, cell))
                 for cell in shard_map.live_cells
-            }
+            } or {0: client}
             self.push(stack.pop_all())
         self._rewrite_ids: dict[int, int] = {}
         self._cell_ids: dict[str, int] = {}
@@ -67,11 +69,11 @@ class CellErasure(ExitStack):
         """Returns the progress by endpoint. Other cells are asked once the user's has applied the erasure."""
         from kvraft.client import Erasure
 
-        own = of_all_members(
+        own = _of_all_members(
             self._settings, self._clients[self._cell_id], lambda each: each.admin.erasure(self._erasure_id)
         )
         applied = [each for each in own.values() if isinstance(each, Erasure) and each.applied]
-        if not applied:
+        if not applied or not self._is_sharded:
             return own
         erase_time = applied[0].erase_time or _LONG_AGO
         by_cell = {cell_id: self._remote(cell_id, erase_time) for cell_id in self._clients}
@@ -87,7 +89,7 @@ class CellErasure(ExitStack):
 
     def _remote(self, cell_id: int, erase_time: datetime) -> dict[str, Erasure | KvraftError]:
         rewrite_id = self._rewrite_ids.get(cell_id, 0)
-        return of_all_members(
+        return _of_all_members(
             self._settings,
             self._clients[cell_id],
             lambda each: each.admin.remote_erasure(erase_time, rewrite_id=rewrite_id),
