@@ -25,6 +25,9 @@ device_option = click.option(
 def conversation_arguments(command: Callable[..., None]) -> Callable[..., None]:
     """Adds USER, PEER and --group. The command receives them as the library's arguments, `conversation`."""
 
+    @click.argument("user_id", metavar="USER")
+    @click.argument("peer_id", metavar="PEER")
+    @click.option("--group", is_flag=True, help="Treat PEER as a group ID instead of a user ID.")
     @wraps(command)
     def with_conversation(*arguments: Any, user_id: str, peer_id: str, group: bool, **options: Any) -> None:
         if not peer_id:
@@ -32,11 +35,7 @@ def conversation_arguments(command: Callable[..., None]) -> Callable[..., None]:
         conversation = {"user_id": user_id, "group" if group else "peer": peer_id}
         command(*arguments, conversation=conversation, **options)
 
-    click.option("--group", is_flag=True, help="Treat PEER as a group ID instead of a user ID.")(
-        with_conversation
-    )
-    click.argument("peer_id", metavar="PEER")(with_conversation)
-    return click.argument("user_id", metavar="USER")(with_conversation)
+    return with_conversation
 
 
 def settings_text(settings: ConversationSettings) -> str:

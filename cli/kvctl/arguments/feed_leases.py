@@ -2,19 +2,13 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
-
 import click
 
-from kvctl.arguments.options import wait_option
+from kvctl.arguments.options import Decorator, combined, wait_option
 from kvraft.config.values import seconds
 
-_Function = Callable[..., None]
 
-
-def lease_options(
-    item: str, items: str, *, count_max: int, lease_s_max: int
-) -> Callable[[_Function], _Function]:
+def lease_options(item: str, items: str, *, count_max: int, lease_s_max: int) -> Decorator:
     """Gives a command `--max` (as `max_<items>`), `--duration` and `--wait`."""
     count = click.option(
         "--max",
@@ -32,4 +26,4 @@ def lease_options(
         help=f"Time until unacknowledged {items} return to the feed (default: 30).",
     )
     wait = wait_option(help=f"Time to wait for an {item} if none is available (default: 0).")
-    return lambda command: count(duration(wait(command)))
+    return combined(count, duration, wait)

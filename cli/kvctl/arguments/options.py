@@ -9,6 +9,8 @@ from kvctl.arguments.parameters import HELD_TTL, POSITIVE
 from kvraft.api import removed
 from kvraft.config.values import seconds
 
+Decorator = Callable[[Callable[..., None]], Callable[..., None]]
+
 actor_option = partial(click.option, "--as", "actor_id", default="", metavar="ACTOR")
 bad_lines_option = partial(
     click.option, "--bad-lines", type=click.Choice(["stop", "skip"]), default="stop", show_default=True
@@ -26,7 +28,7 @@ through_option = partial(click.option, "--through", "through_revision", type=POS
 wait_option = partial(click.option, "--wait", "wait_s", type=seconds(), default=0.0)
 
 
-def ignored_flag(key: str) -> Callable[[Callable[..., None]], Callable[..., None]]:
+def ignored_flag(key: str) -> Decorator:
     """Returns the hidden flags `--KEY` and `--no-KEY` of a removed setting, which only print a warning."""
     on, off = f"--{key}".replace("_", "-"), f"--no-{key}".replace("_", "-")
 
@@ -37,7 +39,17 @@ def ignored_flag(key: str) -> Callable[[Callable[..., None]], Callable[..., None
     return click.option(f"{on}/{off}", default=None, hidden=True, expose_value=False, callback=warn)
 
 
-def device_arguments(command: Callable[..., None]) -> Callable[..., None]:
-    """Adds the arguments USER and DEVICE."""
-    command = click.argument("device_id", metavar="DEVICE")(command)
-    return click.argument("user_id", metavar="USER")(command)
+def combined(*decorators: Decorator) -> Decorator:
+    """Returns one decorator that acts like these, written one above the other."""
+
+    def decorate(command: Callable[..., None]) -> Callable[..., None]:
+        for decorator in reversed(decorators):
+            command = decorator(command)
+        return command
+
+    return decorate
+
+
+device_arguments = combined(
+    click.argument("user_id", metavar="USER"), click.argument("device_id", metavar="DEVICE")
+)

@@ -8,10 +8,11 @@ import time
 from collections import Counter
 from collections.abc import Awaitable, Callable, Iterable, Iterator, Mapping
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import TYPE_CHECKING, Any
 
 import click
 
+from kvctl.arguments.options import combined
 from kvctl.arguments.parameters import POSITIVE, TTL
 from kvctl.benchmark.histogram import Histogram
 from kvctl.printing.output import show
@@ -23,31 +24,25 @@ if TYPE_CHECKING:
 
 ERROR_PAUSE_S = 0.1
 """The backoff after a rejection without a retry delay."""
-CommandT = TypeVar("CommandT", bound=Callable[..., Any])
 
 
-def load_options(command: CommandT) -> CommandT:
-    """Gives a command the options of every load: `callers`, `count` and `seconds`."""
-    options = [
-        click.option(
-            "--callers",
-            type=click.IntRange(1, 10_000),
-            default=64,
-            show_default=True,
-            metavar="N",
-            help="Number of concurrent callers (for 'bench watch': watchers).",
-        ),
-        click.option(
-            "--count",
-            type=POSITIVE,
-            metavar="N",
-            help="Total number of requests; an alternative to --seconds.",
-        ),
-        click.option("--seconds", type=TTL, help="Duration of the run.  [default: 5]"),
-    ]
-    for option in reversed(options):
-        command = option(command)
-    return command
+load_options = combined(
+    click.option(
+        "--callers",
+        type=click.IntRange(1, 10_000),
+        default=64,
+        show_default=True,
+        metavar="N",
+        help="Number of concurrent callers (for 'bench watch': watchers).",
+    ),
+    click.option(
+        "--count",
+        type=POSITIVE,
+        metavar="N",
+        help="Total number of requests; an alternative to --seconds.",
+    ),
+    click.option("--seconds", type=TTL, help="Duration of the run.  [default: 5]"),
+)
 
 
 @dataclass(slots=True)

@@ -9,11 +9,12 @@ import secrets
 import time
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import TYPE_CHECKING, Any
 
 import click
 
 from kvctl.arguments.encoding import from_typed, to_cell
+from kvctl.arguments.options import combined
 from kvctl.arguments.parameters import BYTES
 from kvctl.benchmark.load import Run, call_all, load_options, measure
 from kvctl.cluster.connection import connect_async
@@ -55,39 +56,33 @@ class Keys:
 
 
 Load = Callable[["Client", Run, Keys], Awaitable[None]]
-CommandT = TypeVar("CommandT", bound=Callable[..., Any])
 
 
-def _options(command: CommandT) -> CommandT:
-    """Those of every load on keys."""
-    options = [
-        load_options,
-        click.option(
-            "--key-size",
-            type=size(1, KEY_BYTES_MAX),
-            default=32,
-            show_default=True,
-            help="Key size, including the prefix.",
-        ),
-        click.option(
-            "--value-size",
-            type=size(STAMP_BYTES, VALUE_BYTES_MAX),
-            default=256,
-            show_default=True,
-            help="Size of each random value.",
-        ),
-        click.option(
-            "--prefix",
-            type=BYTES,
-            default="kvctl-bench/",
-            show_default=True,
-            help="Key prefix. Each run writes under its own subprefix and leaves existing keys untouched.",
-        ),
-        click.option("--keep", is_flag=True, help="Do not delete the keys at the end."),
-    ]
-    for option in reversed(options):
-        command = option(command)
-    return command
+_options = combined(
+    load_options,
+    click.option(
+        "--key-size",
+        type=size(1, KEY_BYTES_MAX),
+        default=32,
+        show_default=True,
+        help="Key size, including the prefix.",
+    ),
+    click.option(
+        "--value-size",
+        type=size(STAMP_BYTES, VALUE_BYTES_MAX),
+        default=256,
+        show_default=True,
+        help="Size of each random value.",
+    ),
+    click.option(
+        "--prefix",
+        type=BYTES,
+        default="kvctl-bench/",
+        show_default=True,
+        help="Key prefix. Each run writes under its own subprefix and leaves existing keys untouched.",
+    ),
+    click.option("--keep", is_flag=True, help="Do not delete the keys at the end."),
+)
 
 
 @click.group(cls=CommandGroup)

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 
 import click
 
@@ -18,7 +18,7 @@ from kvctl.process.files import STDOUT
 from kvctl.settings import Command, Settings, pass_settings
 from kvctl.sharding import cell_rejoin, shard_plan
 from kvctl.sharding.cells import CELL_ID, connect_cell, find_cell, sharded_map
-from kvctl.sharding.moving import Mover, Safety, move_shards_option, safety_options
+from kvctl.sharding.moving import Mover, move_shards_option, safety_options
 from kvctl.sharding.regions import label_cell
 from kvraft.api import text_files
 from kvraft.api.shards import CELL_ID_MAX
@@ -171,9 +171,7 @@ def rejoin(
 @move_shards_option
 @safety_options
 @pass_settings
-def drain(
-    settings: Settings, *, cell_id: int, undo: bool, move_shards: int, max_retries: int, ignore_alarms: bool
-) -> None:
+def drain(settings: Settings, /, *, cell_id: int, undo: bool, move_shards: int, **safety: Any) -> None:
     """Move all shards off a cell.
 
     Marks the cell as draining, so that it receives no shards, and moves its shards to the open cells that
@@ -182,7 +180,7 @@ def drain(
     \b
     kvctl cell drain 2
     """
-    with connect(settings) as client, Mover(settings, client, Safety(max_retries, ignore_alarms)) as mover:
+    with connect(settings) as client, Mover(settings, client, **safety) as mover:
         shard_map = sharded_map(client)
         if undo:
             show(

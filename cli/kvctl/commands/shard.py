@@ -6,7 +6,7 @@ import re
 from collections import Counter
 from dataclasses import asdict
 from pathlib import Path
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 
 import click
 
@@ -20,7 +20,7 @@ from kvctl.process.files import STDOUT, open_output, read_input_text
 from kvctl.settings import Command, Settings, pass_settings
 from kvctl.sharding import regions, shard_plan, shard_usage, weighted_plan
 from kvctl.sharding.cells import CELL_ID, find_cell, known_map, sharded_map
-from kvctl.sharding.moving import Mover, Safety, move_shards_option, safety_options
+from kvctl.sharding.moving import Mover, move_shards_option, safety_options
 from kvctl.sharding.shard_plan import Plan, PlannedMove, shards_text
 from kvraft.api import text_files
 from kvraft.api.shard_ranges import span_text
@@ -185,7 +185,7 @@ def _region_column(shard_map: ShardMap) -> Columns[Cell]:
 @click.argument("file", type=INPUT)
 @safety_options
 @pass_settings
-def apply(settings: Settings, *, file: Path, max_retries: int, ignore_alarms: bool) -> None:
+def apply(settings: Settings, /, *, file: Path, **safety: Any) -> None:
     """Run the moves of a plan and wait for them.
 
     Refuses a plan if cells or shards have changed since, other than by the plan itself. Stops with exit code
@@ -199,7 +199,7 @@ def apply(settings: Settings, *, file: Path, max_retries: int, ignore_alarms: bo
         planned = shard_plan.parse(read_input_text(file, text_files.DOCUMENT_BYTES_MAX))
     except ValueError as error:
         raise click.UsageError(f"{file} is not a valid plan: {error}") from None
-    with connect(settings) as client, Mover(settings, client, Safety(max_retries, ignore_alarms)) as mover:
+    with connect(settings) as client, Mover(settings, client, **safety) as mover:
         if conflict := planned.conflict(sharded_map(client)):
             refuse(f"the plan is stale: {conflict}. Nothing was changed; create a new plan", "PLAN_STALE")
         mover.run(planned.moves)
@@ -224,13 +224,13 @@ def _shards(_: click.Context, __: click.Parameter, text: str) -> range:
 @pass_settings
 def move(
     settings: Settings,
+    /,
     *,
     shards: range,
     destination: int,
     ignore_regions: bool,
     move_shards: int,
-    max_retries: int,
-    ignore_alarms: bool,
+    **safety: Any,
 ) -> None:
     """Move a shard or a range of shards to a cell.
 
@@ -241,8 +241,7 @@ def move(
     kvctl shard move 17 --to 2
     kvctl shard move 512-575 --to 1
     """
-    safety = Safety(max_retries, ignore_alarms, ignore_regions)
-    with connect(settings) as client, Mover(settings, client, safety) as mover:
+    with connect(settings) as client, Mover(settings, client, **safety) as mover:
         shard_map = sharded_map(client)
         if find_cell(shard_map, destination).state != "open":
             refuse(f"cell {destination} is draining and receives no shards", "CELL_CHANGE_REFUSED")
@@ -254,7 +253,8 @@ def move(
             if each in shards and shard_map.owners[each] != destination:
                 problem = f"{shard_plan.region_text(shard_map, each)}, and cell {destination} is not in it"
                 refuse(f"{problem}; change the label, or pass --ignore-regions", "CELL_CHANGE_REFUSED")
-        mover.run(shard_plan.moves_to(shard_map.owners, dict.fromkeys(shards, destination), move_shards))
+        moves = shard_plan.moves_to(shard_map.owners, dict.fromkeys(shards, destination), move_shards)
+        mover.run(moves, ignore_regions=ignore_regions)
 
 
 @shard.command(cls=Command)

@@ -3,13 +3,13 @@
 from __future__ import annotations
 
 import time
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from contextlib import ExitStack
-from dataclasses import dataclass
-from typing import TYPE_CHECKING, Any, NoReturn, TypeVar
+from typing import TYPE_CHECKING, NoReturn
 
 import click
 
+from kvctl.arguments.options import combined
 from kvctl.exit_codes import ExitCode
 from kvctl.failure import Failure
 from kvctl.printing.output import show
@@ -22,7 +22,6 @@ from kvraft.api.shards import MOVE_SHARDS_MAX
 if TYPE_CHECKING:
     from kvraft.client import Cell, ShardMap, SyncClient
 
-CommandT = TypeVar("CommandT", bound=Callable[..., Any])
 
 POLL_S = 0.05
 HEALTH_S = 2.0
@@ -38,56 +37,41 @@ move_shards_option = click.option(
     metavar="N",
     help="Maximum number of shards in one move. They are paused together.",
 )
-
-
-def safety_options(command: CommandT) -> CommandT:
-    """Adds the options that `Safety` holds."""
-    retries = click.option(
+safety_options = combined(
+    click.option(
         "--max-retries",
         type=click.IntRange(0, 1_000),
         default=5,
         show_default=True,
         metavar="N",
         help="Stop when a move has been restarted more than N times.",
-    )
-    alarms = click.option(
+    ),
+    click.option(
         "--ignore-alarms", is_flag=True, help="Move shards even if a cell has an alarm or is unreachable."
-    )
-    return retries(alarms(command))
+    ),
+)
 
 
-@dataclass(frozen=True, slots=True)
-class Safety:
-    """When to stop."""
-
-    max_retries: int
-    ignore_alarms: bool
-    ignore_regions: bool = False
-
-
-class Mover:
+class Mover(ExitStack):
     """Applies moves, with at most one queued for each source, so that an interrupted run stops soon."""
 
-    def __init__(self, settings: Settings, client: SyncClient, safety: Safety) -> None:
+    def __init__(
+        self, settings: Settings, client: SyncClient, *, max_retries: int, ignore_alarms: bool
+    ) -> None:
+        super().__init__()
         self._settings = settings
         self._client = client
-        self._safety = safety
-        self._stack = ExitStack()
+        self._max_retries = max_retries
+        self._ignore_alarms = ignore_alarms
         self._clients: dict[Cell, SyncClient] = {}
         self._checked_s = float("-inf")
         self._has_changed = False
-
-    def __enter__(self) -> Mover:
-        return self
-
-    def __exit__(self, *_: object) -> None:
-        self._stack.close()
 
     def check_health(self, shard_map: ShardMap, moves: Sequence[PlannedMove]) -> None:
         """Raises Failure if a cell is unreachable or has an alarm. Does nothing if it ran recently.
 
         A space alarm counts only in a cell that the remaining moves may grow."""
-        if self._safety.ignore_alarms or time.monotonic() - self._checked_s < HEALTH_S:
+        if self._ignore_alarms or time.monotonic() - self._checked_s < HEALTH_S:
             return
         statuses = self._client.cells.list()
         growing = _growing(shard_map, moves)
@@ -99,7 +83,7 @@ class Mover:
                 self._stop(f"cell {status.cell.cell_id} {problem.rstrip('.')}. {advice}", "UNHEALTHY")
         self._checked_s = time.monotonic()
 
-    def run(self, moves: Sequence[PlannedMove]) -> None:
+    def run(self, moves: Sequence[PlannedMove], *, ignore_regions: bool = False) -> None:
         """Returns when every shard is at its destination, and prints a summary. Raises Failure."""
         destinations = {shard: move.destination for move in moves for shard in move.shards}
         shard_map = self._client.cells.shard_map()
@@ -112,10 +96,7 @@ class Mover:
                 self.check_health(shard_map, moves)
                 for move in _next_moves(shard_map, moves):
                     self._client.cells.move(
-                        move.first_shard,
-                        move.destination,
-                        move.shard_count,
-                        ignore_region=self._safety.ignore_regions,
+                        move.first_shard, move.destination, move.shard_count, ignore_region=ignore_regions
                     )
                     self._has_changed = True
                     queued.update(move.shards)
@@ -133,7 +114,7 @@ class Mover:
                 self._stop(f"the move of shard {shard} was aborted {cause}", "MOVE_ABORTED")
         sources = {shard_map.owners[shard] for shard in destinations}
         for move in shard_map.moves:
-            if move.retries > self._safety.max_retries and move.source in sources:
+            if move.retries > self._max_retries and move.source in sources:
                 self._stop(
                     f"the move of {shards_text(move.shards)} to cell {move.destination} has been restarted "
                     f"{move.retries} times. See the log of the leader of cell {move.source}; cancel the move "
@@ -147,7 +128,7 @@ class Mover:
         from kvraft.client import KvraftError
 
         if cell not in self._clients:
-            self._clients[cell] = self._stack.enter_context(connect_cell(self._settings, cell))
+            self._clients[cell] = self.enter_context(connect_cell(self._settings, cell))
         try:
             alarms = self._clients[cell].cluster.alarms()
         except KvraftError as error:

@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
 from dataclasses import asdict
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import TYPE_CHECKING, Any
 
 import click
 
+from kvctl.arguments.options import combined
 from kvctl.cluster.connection import connect
 from kvctl.printing.output import Columns, Table, show
 from kvctl.settings import Command, Settings, pass_settings
@@ -19,17 +19,14 @@ from kvraft.api.shards import REGION_RULE, is_region
 if TYPE_CHECKING:
     from kvraft.client import ShardMap
 
-CommandT = TypeVar("CommandT", bound=Callable[..., Any])
 
-
-def arguments(command: CommandT) -> CommandT:
-    """Adds REGION and --clear, which `chosen` combines."""
-    clear = click.option("--clear", is_flag=True, help="Remove the label.")
-    return click.argument("region", required=False)(clear(command))
+arguments = combined(
+    click.argument("region", required=False), click.option("--clear", is_flag=True, help="Remove the label.")
+)
 
 
 def chosen(region: str | None, clear: bool) -> str:
-    """Returns the label to set, which is empty for none. Raises UsageError."""
+    """Returns the label that REGION and --clear ask for, which is empty for none. Raises UsageError."""
     if (region is None) != clear:
         raise click.UsageError("give either a REGION or --clear")
     if region is not None and not is_region(region):
