@@ -36,9 +36,9 @@ class Failure(Copyable):
         self.fields = {"reason": reason, "applied": applied, **fields}
 
 
-def refuse(message: str, reason: str) -> NoReturn:
+def refuse(message: str, reason: str, **fields: Any) -> NoReturn:
     """Ends a command that has changed nothing, with exit code 1."""
-    raise Failure(message, exit_code=ExitCode.NOT_FOUND, reason=reason)
+    raise Failure(message, exit_code=ExitCode.NOT_FOUND, reason=reason, **fields)
 
 
 def unavailable_error(message: str, reason: str = "UNAVAILABLE") -> Failure:

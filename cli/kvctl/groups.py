@@ -40,7 +40,7 @@ class CommandGroup(click.Group):
         self, ctx: click.Context, args: list[str]
     ) -> tuple[str | None, click.Command | None, list[str]]:
         word, *following = args
-        path = _path(ctx)
+        path = tuple(ctx.command_path.removeprefix(ctx.find_root().command_path).split())
         known = set(self.list_commands(ctx))
         if word.isupper() and len(word) > 1:  # as in the manual of Redis
             word = word.lower()
@@ -57,13 +57,3 @@ class CommandGroup(click.Group):
             similar = " or ".join(map(repr, get_close_matches(word, known)))
             advice = f" Did you mean {similar}?" if similar else ""
             raise click.UsageError(f"No such command {word!r}.{advice}", ctx) from None
-
-
-def _path(ctx: click.Context) -> tuple[str, ...]:
-    """Returns the words of a command without the program's."""
-    names: list[str] = []
-    at: click.Context | None = ctx
-    while at is not None and at.parent is not None:
-        names.insert(0, at.info_name or "")
-        at = at.parent
-    return tuple(names)

@@ -12,15 +12,14 @@ _OPERATORS = "|&;<>"
 
 def split_exec(text: str) -> list[str]:
     """Splits the value of `--exec` into words, as a POSIX shell would. On Windows, a backslash is part of a
-    path instead of an escape."""
-    return _split(text, separators="")
-
-
-def needs_shell(text: str) -> str | None:
-    """Returns an explanation if the value of `--exec` has an unquoted operator, such as a pipe."""
-    if split_exec(text) == _split(text, separators=_OPERATORS):
-        return None
-    return f"--exec runs without a shell, so {_OPERATORS} are not operators; quote them, or use sh -c '...'"
+    path instead of an escape. Raises UsageError at an unquoted operator, such as a pipe: the part before it
+    could succeed alone."""
+    words = _split(text, separators="")
+    if words != _split(text, separators=_OPERATORS):
+        raise click.UsageError(
+            f"--exec runs without a shell, so {_OPERATORS} are not operators; quote them, or use sh -c '...'"
+        )
+    return words
 
 
 def _split(text: str, *, separators: str) -> list[str]:

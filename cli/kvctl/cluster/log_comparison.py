@@ -4,12 +4,11 @@ from __future__ import annotations
 
 import asyncio
 from collections import Counter
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING
 
-from kvctl.exit_codes import ExitCode
-from kvctl.failure import Failure
+from kvctl.failure import unavailable_error
 
 if TYPE_CHECKING:
     from kvraft.client import Client, LogHash
@@ -39,7 +38,6 @@ class Comparison:
     """The result of comparing the nodes."""
 
     first_index: int
-    last_index: int
     compared_until: int = 0
     digests: dict[int, int] = field(default_factory=dict)
     """Each member's state digest after the last compared entry, if it still has that digest."""
@@ -47,11 +45,11 @@ class Comparison:
 
 
 async def compare(
-    client: Client, endpoints: Mapping[str, int], first: int, last: int, tell: Callable[[int], None]
+    client: Client, endpoints: Collection[str], first: int, last: int, tell: Callable[[int], None]
 ) -> Comparison:
     """Compares the entries first..last of the members at these endpoints, all of which have applied them.
     Raises KvraftError, Failure."""
-    found = Comparison(first, last)
+    found = Comparison(first)
     while first <= last:
         hashes = await _hash_common_range(client, endpoints, first, min(last, first + PORTION - 1))
         first, until = hashes[0].first_index, hashes[0].last_index
@@ -71,7 +69,7 @@ async def compare(
     return found
 
 
-async def _narrow(client: Client, endpoints: Mapping[str, int], first: int, last: int) -> Difference:
+async def _narrow(client: Client, endpoints: Collection[str], first: int, last: int) -> Difference:
     """Finds the first entry that differs, which is among these."""
     while True:
         hashes = await _hash_common_range(client, endpoints, first, (first + last) // 2)
@@ -86,7 +84,7 @@ async def _narrow(client: Client, endpoints: Mapping[str, int], first: int, last
 
 
 async def _hash_common_range(
-    client: Client, endpoints: Mapping[str, int], first: int, last: int
+    client: Client, endpoints: Collection[str], first: int, last: int
 ) -> Sequence[LogHash]:
     """Returns the hashes of the same entries of every node: from a later one on, if a log has been cut."""
     for _ in range(TRIES_MAX):
@@ -102,11 +100,9 @@ async def _hash_common_range(
         else:
             last = max(last, first)
             await asyncio.sleep(TRY_AGAIN_S)
-    raise Failure(
+    raise unavailable_error(
         "the nodes did not reach a common log range: one is lagging or compacts its log too "
-        "quickly; try again",
-        exit_code=ExitCode.UNAVAILABLE,
-        reason="UNAVAILABLE",
+        "quickly; try again"
     )
 
 

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import hashlib
-from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, NoReturn
 
@@ -20,7 +19,7 @@ from kvctl.settings import Command, Settings, pass_settings
 from kvctl.sharding.cells import cell_option, each_cell, fail_if_incomplete
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Sequence
+    from collections.abc import Sequence
 
     from kvraft.backup.audit_files import Line
     from kvraft.client import AuditEntry
@@ -28,14 +27,15 @@ if TYPE_CHECKING:
     _Row = tuple[int | None, AuditEntry]
     """An entry and its cell, which is None if the cluster is not sharded."""
 
-_COLUMNS: Columns[AuditEntry] = {
-    "REVISION": lambda each: each.revision,
-    "TIME": lambda each: each.time,
-    "PRINCIPAL": lambda each: each.principal or "-",
-    "ACTION": lambda each: each.action,
-    "SUBJECT": lambda each: each.subject or each.user_id_sha256.hex()[:16],
-    "NOTE": lambda each: each.note,
+_COLUMNS: Columns[_Row] = {
+    "REVISION": lambda row: row[1].revision,
+    "TIME": lambda row: row[1].time,
+    "PRINCIPAL": lambda row: row[1].principal or "-",
+    "ACTION": lambda row: row[1].action,
+    "SUBJECT": lambda row: row[1].subject or row[1].user_id_sha256.hex()[:16],
+    "NOTE": lambda row: row[1].note,
 }
+_SHARDED_COLUMNS: Columns[_Row] = {"CELL": lambda row: row[0], **_COLUMNS}
 
 
 @click.group(cls=CommandGroup)
@@ -92,23 +92,12 @@ def list_(settings: Settings, *, user_id: str | None, limit: int, cell_id: int |
                 unavailable.append(found_in)
     if len({found_in for found_in, _ in rows}) > 1:
         rows.sort(key=lambda row: row[1].time, reverse=True)
-    _show(settings, rows[:limit])
-    fail_if_incomplete(unavailable)
-
-
-def _show(settings: Settings, rows: Sequence[_Row]) -> None:
     if settings.as_json:
-        show_each(settings, (exported(*row) for row in rows), {})
-        return
-    shown: dict[str, Callable[[_Row], object]] = {}
-    if any(cell_id is not None for cell_id, _ in rows):
-        shown["CELL"] = lambda row: row[0]
-    shown |= {name: partial(_of_entry, value_of) for name, value_of in _COLUMNS.items()}
-    show_each(settings, rows, shown)
-
-
-def _of_entry(value_of: Callable[[AuditEntry], object], row: _Row) -> object:
-    return value_of(row[1])
+        show_each(settings, (exported(*row) for row in rows[:limit]), {})
+    else:
+        is_sharded = any(found_in is not None for found_in, _ in rows)
+        show_each(settings, rows[:limit], _SHARDED_COLUMNS if is_sharded else _COLUMNS)
+    fail_if_incomplete(unavailable)
 
 
 @audit.command(cls=Command)

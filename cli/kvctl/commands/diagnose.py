@@ -22,7 +22,7 @@ from kvctl.printing.progress import bar
 from kvctl.process.files import STDOUT, open_output
 from kvctl.settings import Command, Settings, pass_settings
 from kvctl.sharding.unlisted import statuses_at, unlisted
-from kvraft.api.addresses import parse_address
+from kvraft.config.values import ADDRESS
 from kvraft.version import __version__
 
 OPS_PATHS = ("readyz", "metrics", "debug/stacks", "debug/tasks", "debug/profile?seconds=3", "debug/logs")
@@ -31,23 +31,13 @@ APART_S = 1.0
 """The interval between two samples of the nodes, which are compared."""
 
 
-def _checked(_: click.Context, __: click.Parameter, addresses: tuple[str, ...]) -> tuple[str, ...]:
-    for address in addresses:
-        try:
-            parse_address(address)
-        except ValueError as error:
-            raise click.BadParameter(str(error)) from None
-    return addresses
-
-
 @click.command(cls=Command)
 @click.argument("file", type=OUTPUT)
 @click.option(
     "--ops",
     "ops_addresses",
     multiple=True,
-    metavar="HOST:PORT",
-    callback=_checked,
+    type=ADDRESS,
     help="A node's ops_address, from which to collect metrics and, if the node is on this host, "
     "stacks, tasks and a profile. Repeat for each node.",
 )

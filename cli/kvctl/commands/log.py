@@ -12,7 +12,7 @@ from kvctl.cluster.connection import connect_async
 from kvctl.cluster.endpoints import answering, authorized, fencing_alarm
 from kvctl.cluster.log_comparison import Comparison, Difference, compare
 from kvctl.exit_codes import ExitCode
-from kvctl.failure import Failure, unavailable_error
+from kvctl.failure import Failure, refuse, unavailable_error
 from kvctl.groups import CommandGroup
 from kvctl.printing.output import print_line, show, warn
 from kvctl.printing.progress import bar
@@ -115,12 +115,11 @@ def _common_entries(nodes: dict[str, Status]) -> range:
 
 
 async def _compare(client: Client, nodes: dict[str, Status]) -> Comparison:
-    members = {endpoint: each.header.member_id for endpoint, each in nodes.items()}
     entries = _common_entries(nodes)
     first, last = entries.start, entries.stop - 1
     with bar("comparing", lambda: len(entries)) as tell:
         return await compare(
-            client, members, first, last, lambda until: tell(until - first + 1, f"entry {until:,}")
+            client, nodes, first, last, lambda until: tell(until - first + 1, f"entry {until:,}")
         )
 
 
@@ -143,13 +142,8 @@ def _check_alarms(found: dict[str, Status], in_cell: dict[str, Any], *, is_compl
         for member, message in of_others.items():
             warn(f"member {member} was not compared: {message}")
     if fenced := sorted(member for member, message in messages.items() if message):
-        raise Failure(
-            "\n".join(f"member {member}: {messages[member]}" for member in fenced),
-            exit_code=ExitCode.NOT_FOUND,
-            reason="DIVERGED",
-            members=fenced,
-            **in_cell,
-        )
+        problems = "\n".join(f"member {member}: {messages[member]}" for member in fenced)
+        refuse(problems, "DIVERGED", members=fenced, **in_cell)
 
 
 def _sorted(answers: dict[str, Status | KvraftError]) -> tuple[dict[str, Status], list[str]]:

@@ -20,8 +20,7 @@ from kvctl.commands.msg_import import import_
 from kvctl.commands.msg_lookup import lookup
 from kvctl.commands.msg_receive import receive
 from kvctl.commands.msg_send import delete, edit, send
-from kvctl.exit_codes import ExitCode
-from kvctl.failure import Failure
+from kvctl.failure import refuse
 from kvctl.groups import CommandGroup
 from kvctl.printing.messages import show_delivery
 from kvctl.printing.output import Columns, print_note, show, show_each
@@ -60,11 +59,8 @@ def _needing_epoch(epoch: int) -> Iterator[None]:
     except Aborted as error:
         if epoch or error.reason != "SESSION_SUPERSEDED":
             raise
-        raise Failure(
-            "the device has an open session; pass its epoch with --epoch (see 'kvctl session get')",
-            exit_code=ExitCode.NOT_FOUND,
-            reason=error.reason,
-        ) from error
+        problem = "the device has an open session; pass its epoch with --epoch (see 'kvctl session get')"
+        refuse(problem, error.reason)
 
 
 @click.group(cls=CommandGroup)

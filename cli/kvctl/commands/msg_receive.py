@@ -7,9 +7,9 @@ from itertools import islice
 
 import click
 
-from kvctl.arguments.command_lines import needs_shell, split_exec
+from kvctl.arguments.command_lines import split_exec
 from kvctl.arguments.options import device_arguments
-from kvctl.cluster.connection import connect
+from kvctl.cluster.connection import checked, connect
 from kvctl.printing.messages import show_delivery
 from kvctl.process import signals, streams
 from kvctl.settings import Command, Settings, pass_settings
@@ -88,8 +88,6 @@ def receive(
             raise click.UsageError("--retry-delay needs --exec")
         _print_each(settings, (user_id, device_id), follow=follow, count=count, window=window)
         return
-    if problem := needs_shell(command):  # its first part could succeed, and so delete the message
-        raise click.UsageError(problem)
     from kvctl.cluster.worker import Worker
 
     worker = Worker(settings, split_exec(command), retry_delay_s)
@@ -100,14 +98,10 @@ def _print_each(
     settings: Settings, device: tuple[str, str], *, follow: bool, count: int | None, window: int
 ) -> None:
     with connect(settings, register=True) as client:
-        try:
+        with checked():
             receiver = client.messages.receive(
-                *device,
-                window_messages=min(window, count or window),
-                until_empty=not follow,
+                *device, window_messages=min(window, count or window), until_empty=not follow
             )
-        except ValueError as error:
-            raise click.UsageError(f"{error}.") from None
         with receiver:
             # Named, so that `with` closes it: a signal during its finalizer would print a traceback.
             messages = iter(receiver)

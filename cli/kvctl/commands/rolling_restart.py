@@ -184,8 +184,7 @@ async def _compare(client: Client) -> None:
     found = answering(await client.cluster.status_of_all())
     last = min(each.applied_index for each in found.values())
     first = max(last - _COMPARED, *(each.first_log_index for each in found.values()))
-    members = {endpoint: each.header.member_id for endpoint, each in found.items()}
-    compared = await compare(client, members, min(first, last), last, lambda _: None)
+    compared = await compare(client, found, min(first, last), last, lambda _: None)
     if compared.difference is not None:
         odd = ", ".join(map(str, compared.difference.odd))
         raise unavailable_error(

@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from kvctl.arguments.command_lines import needs_shell, split_exec
+from kvctl.arguments.command_lines import split_exec
 from kvctl.arguments.encoding import from_typed, to_cell
 from kvctl.arguments.parameters import BYTES, POSITIVE
 from kvctl.cluster.connection import connect
@@ -71,8 +71,6 @@ def watch(
     kvctl watch --prefix flags/ --exec './reload --quick'
     """
     arguments = None if command is None else split_exec(command)
-    if command is not None and (problem := needs_shell(command)):
-        raise click.UsageError(problem)
     keys = _keys(settings, key, prefix=prefix)
     with connect(settings) as client:
         for event in client.kv.watch(keys, start_revision=start_revision or 0, previous=previous):

@@ -123,14 +123,12 @@ Waiting = list[tuple[int, "OutgoingMessage"]]
 class _Lane:
     """Messages that are sent one after the other: those of the same destination are on the same lane."""
 
-    __slots__ = ("_has_come", "_is_closed", "_waiting", "taken")
+    __slots__ = ("_has_come", "_is_closed", "_waiting")
 
     def __init__(self) -> None:
         self._waiting: deque[tuple[int, OutgoingMessage]] = deque()
         self._has_come = asyncio.Event()
         self._is_closed = False
-        self.taken = 0
-        """How many the last `take` has taken."""
 
     def add(self, number: int, message: OutgoingMessage) -> None:
         self._waiting.append((number, message))
@@ -151,7 +149,6 @@ class _Lane:
         while self._waiting and len(taken) < CALL_MESSAGES_MAX and size_bytes < CALL_BYTES_MAX:
             taken.append(self._waiting.popleft())
             size_bytes += len(taken[-1][1].payload)
-        self.taken = len(taken)
         return taken
 
 
@@ -247,16 +244,16 @@ class Importer:
 
     async def _send_all(self, lane: _Lane) -> None:
         """Sends a lane's messages in order, and batches those that are waiting."""
-        while waiting := await lane.take():
+        while batch := await lane.take():
             try:
-                backoff_s = RETRY_S
+                waiting, backoff_s = batch, RETRY_S
                 while waiting and not self._is_over:
                     before, waiting = len(waiting), await self._send(waiting, backoff_s)
                     backoff_s = min(2 * backoff_s, RETRY_S_MAX) if len(waiting) == before else RETRY_S
             except Exception as error:  # noqa: BLE001 - whatever it is, it ends the import
                 self._stopped, self._is_over = self._stopped or error, True
             finally:
-                for _ in range(lane.taken):
+                for _ in batch:
                     self._room.release()
 
     async def _send(self, waiting: Waiting, backoff_s: float) -> Waiting:

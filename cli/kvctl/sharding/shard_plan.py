@@ -84,7 +84,7 @@ class Plan:
 
 def open_cells(shard_map: ShardMap) -> tuple[int, ...]:
     """Returns the cells that can receive shards."""
-    return tuple(cell.cell_id for cell in shard_map.cells if cell.state == "open")
+    return cells_for(shard_map, "")
 
 
 def cells_for(shard_map: ShardMap, region: str) -> tuple[int, ...]:

@@ -76,11 +76,10 @@ def query_at(
     return {each: answers.get(each, skipped) for each in addresses}
 
 
-def warn_of_missing(answers: Mapping[str, Status | KvraftError]) -> bool:
-    """Names the nodes that returned no status, and returns whether there are any."""
+def warn_of_missing(answers: Mapping[str, Status | KvraftError]) -> None:
+    """Names the nodes that returned no status."""
     from kvraft.client import KvraftError
 
-    missing = {address: each for address, each in answers.items() if isinstance(each, KvraftError)}
-    for address, error in missing.items():
-        warn(f"the status and alarms of {address} are unknown: {unreachable(error)}")
-    return bool(missing)
+    for address, answer in answers.items():
+        if isinstance(answer, KvraftError):
+            warn(f"the status and alarms of {address} are unknown: {unreachable(answer)}")

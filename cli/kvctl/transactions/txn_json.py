@@ -13,13 +13,12 @@ from typing import Any, TypeVar
 
 import click
 
-from kvctl.transactions.txn_text import relate
+from kvctl.transactions.txn_text import RELATIONS
 from kvraft.api import text_files
 from kvraft.client import Compare, Delete, DeleteRange, Get, KeyRange, Put, Range, Txn, TxnOperation
 
 _DEPTH_MAX = 8
 """The nodes' nesting limit, including the outermost transaction."""
-_RELATIONS = ("=", "!=", "<", ">")
 _NUMBERS = {
     "version": Compare.version,
     "create_revision": Compare.create_revision,
@@ -141,23 +140,22 @@ def _compare(fields: _Object) -> Compare:
     key = fields.data("key")
     target = fields.keys() if key is None else key
     relation = fields.take("relation", str, "=")
-    if relation not in _RELATIONS:
+    if relation not in RELATIONS:
         raise fields.error("relation", "must be =, !=, < or >")
-    compare: Compare
     if fields.has("exists"):
         if isinstance(target, KeyRange) or relation != "=":
             raise fields.error("exists", "requires a single key and takes no relation")
         exists = fields.take("exists", bool, True)
         compare = Compare.exists(target) if exists else Compare.missing(target)
     elif (value := fields.data("value")) is not None:
-        compare = relate(Compare.value(target), relation, value)
+        compare = RELATIONS[relation](Compare.value(target), value)
     else:
         operand = next(filter(fields.has, _NUMBERS), None)
         if operand is None:
             raise fields.error(
                 "", f"has no comparison target: specify one of value, exists, {', '.join(_NUMBERS)}"
             )
-        compare = relate(_NUMBERS[operand](target), relation, fields.number(operand))
+        compare = RELATIONS[relation](_NUMBERS[operand](target), fields.number(operand))
     fields.end()
     return compare
 

@@ -13,15 +13,22 @@ Double quotes know \\, \", \n, \t and \xNN; what is in single quotes, or in none
 
 from __future__ import annotations
 
+import operator
 import re
+from collections.abc import Callable
 
 import click
 
 from kvctl.arguments.encoding import from_typed, to_text
 from kvraft.api.limits import TXN_OPERATIONS_MAX, VALUE_BYTES_MAX
 from kvraft.client import Compare, Delete, DeleteRange, Get, KeyRange, Put, Range, Txn, TxnOperation
-from kvraft.client.kv.compare import OperandT, Side
 
+RELATIONS: dict[str, Callable[..., Compare]] = {
+    "=": operator.eq,
+    "!=": operator.ne,
+    "<": operator.lt,
+    ">": operator.gt,
+}
 _SPACE = re.compile(r"[ \t\r]*")
 _NAME = re.compile(r"[a-z]+")
 _OPTION = re.compile(r"--[a-z-]+")
@@ -176,32 +183,18 @@ def _compare(line: _Line) -> Compare:
     line.expect(_OPEN, '("key")')
     key = line.data("a key", _WORD_IN_PARENTHESES)
     line.expect(_CLOSE, ")")
-    compare: Compare
     if name == "exists":
         compare = Compare.exists(key)
     elif name == "missing":
         compare = Compare.missing(key)
     else:
-        relation = line.expect(_RELATION, "=, !=, < or >")
+        relate = RELATIONS[line.expect(_RELATION, "=, !=, < or >")]
         if name == "value":
-            compare = relate(Compare.value(key), relation, line.data("a value"))
+            compare = relate(Compare.value(key), line.data("a value"))
         else:
-            compare = relate(_NUMBERS[name](key), relation, line.number(f"a {name}"))
+            compare = relate(_NUMBERS[name](key), line.number(f"a {name}"))
     line.end()
     return compare
-
-
-def relate(side: Side[OperandT], relation: str, operand: OperandT) -> Compare:
-    """Returns the comparison by =, !=, < or >."""
-    match relation:
-        case "=":
-            return side == operand
-        case "!=":
-            return side != operand
-        case "<":
-            return side < operand
-        case _:
-            return side > operand
 
 
 def _request(line: _Line) -> TxnOperation:

@@ -10,6 +10,7 @@ import pytest
 
 from kvctl.cluster import log_comparison
 from kvctl.cluster.log_comparison import Comparison, Difference, compare
+from kvctl.failure import Failure
 from kvraft.client import Header, LogHash
 
 
@@ -38,7 +39,7 @@ class FakeClient:
 
 
 def compared(nodes: Nodes, last: int = 40) -> Comparison:
-    endpoints = {str(node): node + 1 for node in range(len(nodes.logs))}
+    endpoints = [str(node) for node in range(len(nodes.logs))]
     told: list[int] = []
     found = asyncio.run(compare(FakeClient(nodes), endpoints, 1, last, told.append))  # type: ignore[arg-type]
     assert told == sorted(told)
@@ -74,5 +75,5 @@ def test_a_log_that_begins_later_is_compared_from_there() -> None:
 
 def test_log_verify_times_out_on_a_lagging_node(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(log_comparison, "TRY_AGAIN_S", 0)
-    with pytest.raises(log_comparison.Failure, match="one is lagging"):
+    with pytest.raises(Failure, match="one is lagging"):
         compared(Nodes([LOG, LOG[:20], LOG]))
