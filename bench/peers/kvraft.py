@@ -15,7 +15,7 @@ from bench.peers.system import NODES, Nodes, System
 from kvraft.client import Client, Grant, TlsFiles
 from kvraft.local.certs import LocalCertificates
 from kvraft.local.child_nodes import PROGRAM
-from kvraft.local.private_files import write_private
+from kvraft.tls.authority import replace_file
 
 MAILBOXES = 1_000
 """Of one user each. A queue holds 10,000 messages, and nobody receives meanwhile."""
@@ -37,7 +37,7 @@ def _secured_nodes(program: Sequence[str], directory: Path) -> Iterator[Nodes]:
     certificates = LocalCertificates(directory / "certs", range(1, NODES + 1))
     tls, token_file = certificates.caller, directory / "load.token"
     with kvraft_cluster.cluster(directory, program=program, flags=certificates.flags) as cluster:
-        write_private(token_file, asyncio.run(_enable_rbac(cluster.addresses, tls)).encode())
+        replace_file(token_file, asyncio.run(_enable_rbac(cluster.addresses, tls)).encode())
         files = {"ca": tls.ca_file, "cert": tls.cert_file, "key": tls.key_file, "token": token_file}
         credentials = [f"--{name}-file={path}" for name, path in files.items()]
         yield Nodes(endpoints=cluster.addresses, pids=cluster.pids, credentials=credentials)

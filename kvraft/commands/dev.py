@@ -9,7 +9,7 @@ from __future__ import annotations
 import asyncio
 import signal
 import subprocess
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterator, Sequence
 from contextlib import AsyncExitStack
 from dataclasses import dataclass
 from importlib.util import find_spec
@@ -19,7 +19,7 @@ from shlex import quote
 import click
 
 from kvraft import compiled
-from kvraft.api.addresses import AddressError, MemberAddresses, check_address
+from kvraft.api.addresses import AddressError, check_address
 from kvraft.api.reasons import Reason
 from kvraft.client import Client, DeadlineExceeded, KvraftError, Role, TlsFiles, Unavailable
 from kvraft.etcd.server import EtcdServer
@@ -40,6 +40,7 @@ AUTH_STEP_S, JOIN_STEP_S = 2.0, 5.0
 """Timeout of each step in enabling RBAC and in joining cells, after which a stop signal is noticed."""
 POLL_INTERVAL_S = 0.2
 """How often the nodes are looked at, and asked who leads."""
+_NEEDS_PORT = "needs it: free the port, or choose other ports with --base-port"
 
 
 @dataclass(slots=True)
@@ -80,11 +81,13 @@ def run(
     members = {node_id: each for cell in layout for node_id, each in cell.items()}
     gateway_address = f"127.0.0.1:{base_port + 2 * len(members)}" if gateway else None
     try:
-        _check_addresses(members)
+        for node_id, member in members.items():
+            for address in (member.client_address, member.peer_address):
+                _check_address(address, f"node{node_id} {_NEEDS_PORT}")
         if gateway_address is not None:
             _check_gateway(gateway_address)
         if etcd_address is not None:
-            _check_etcd_address(etcd_address)
+            _check_address(etcd_address, "Choose another address with --etcd HOST:PORT")
         _check_data(data_directory, nodes, cells)
         if not auth and LocalIssuer.exists(data_directory):
             refuse(
@@ -116,20 +119,11 @@ def run(
     )
 
 
-def _check_addresses(members: Mapping[int, MemberAddresses]) -> None:
-    for node_id, member in members.items():
-        for address in (member.client_address, member.peer_address):
-            _check_address(address, f"node{node_id}")
-
-
-def _check_address(address: str, whose: str) -> None:
+def _check_address(address: str, remedy: str) -> None:
     try:
         check_address(address)
-    except AddressError as error:
-        refuse(
-            f"{error}. {whose} needs it: free the port, or choose other ports with --base-port",
-            exit_codes.ADDRESS_IN_USE,
-        )
+    except (ValueError, AddressError) as error:
+        refuse(f"{error}. {remedy}", exit_codes.ADDRESS_IN_USE)
 
 
 def _check_gateway(address: str) -> None:
@@ -140,14 +134,7 @@ def _check_gateway(address: str) -> None:
             f"the gateway needs {', '.join(missing)}; in the kvraft source directory, run make quickstart "
             "or pip install '.[gateway]'"
         )
-    _check_address(address, "the gateway")
-
-
-def _check_etcd_address(address: str) -> None:
-    try:
-        check_address(address)
-    except (ValueError, AddressError) as error:
-        refuse(f"{error}. Choose another address with --etcd HOST:PORT", exit_codes.ADDRESS_IN_USE)
+    _check_address(address, f"the gateway {_NEEDS_PORT}")
 
 
 def _check_data(data_directory: Path, nodes: int, cells: int) -> None:

@@ -7,8 +7,8 @@ import subprocess
 import time
 from pathlib import Path
 
-from kvraft.client import Client, KvraftError, Role, Status, TlsFiles
-from kvraft.local.cells import Members
+from kvraft.client import Client, Role, Status, TlsFiles
+from kvraft.local.cells import Members, endpoints_of
 from kvraft.local.certs import LocalCertificates
 from kvraft.local.child_nodes import loopback_members, start_node
 from kvraft.machine import features
@@ -52,7 +52,7 @@ class Nodes:
     @property
     def endpoints(self) -> str:
         """Of all nodes, running or not."""
-        return ",".join(member.client_address for member in self._members.values())
+        return endpoints_of(self._members)
 
     def client(self, node_id: int) -> Client:
         """Returns a client that knows of one node only."""
@@ -115,15 +115,7 @@ class Nodes:
         raise NodesError(f"the nodes did not catch up in {PATIENCE_S:.0f} s; see {self._directory}")
 
     async def _statuses(self) -> list[Status]:
-        """Of the nodes that answer."""
-        running = [each for each, process in self._processes.items() if process.poll() is None]
-
-        async def status_of(node_id: int) -> Status | None:
-            async with Client(self._members[node_id].client_address, tls=self._tls, timeout_s=1.0) as client:
-                try:
-                    return await client.cluster.status()
-                except KvraftError:
-                    return None
-
-        answers = await asyncio.gather(*map(status_of, running))
-        return [answer for answer in answers if answer is not None]
+        """Returns the status of each node that responds."""
+        async with Client(self.endpoints, tls=self._tls, timeout_s=1.0) as client:
+            answers = await client.cluster.status_of_all()
+        return [each for each in answers.values() if isinstance(each, Status)]

@@ -9,5 +9,4 @@ Modules:
     certs          issues certificates
     auth           sets up RBAC with an administrator, a least-privilege service and an issuer
     issuer         signs development JWTs for end users
-    private_files  writes keys and tokens
 """

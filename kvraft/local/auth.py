@@ -9,7 +9,7 @@ from kvraft.api import text_files
 from kvraft.client import KEEP, Grant, Keep, KvraftError, NotFound, SyncClient
 from kvraft.local import issuer
 from kvraft.local.certs import LocalCertificates
-from kvraft.local.private_files import write_private
+from kvraft.tls.authority import replace_file
 
 ADMIN = "root"
 SERVICE = "chat-service"
@@ -42,7 +42,7 @@ class LocalAuth:
 
     def provision(self, endpoints: str, *, timeout_s: float, user_rate: int | Keep = KEEP) -> None:
         """Creates whatever is missing and enables RBAC. Existing roles, principals and valid tokens are kept.
-        `user_rate` is the rate limit of a new issuer. Raises KvraftError, OSError."""
+        `user_rate` is the rate limit of a new issuer. Raises KvraftError, TlsError."""
         with SyncClient(endpoints, tls=self.admin_tls, timeout_s=timeout_s) as client:
             state = client.auth.get()
             if all(role.name != SERVICE_ROLE for role in state.roles):
@@ -55,7 +55,7 @@ class LocalAuth:
                     client.auth.update_principal(name, [role])
                 if state.enabled and self._is_valid(file, endpoints, timeout_s):
                     continue
-                write_private(file, client.auth.create_token(name, days=365, note=_TOKEN_NOTE).token.encode())
+                replace_file(file, client.auth.create_token(name, days=365, note=_TOKEN_NOTE).token.encode())
                 for token in state.tokens:
                     if (token.principal, token.note) == (name, _TOKEN_NOTE):
                         with suppress(NotFound):  # it has expired

@@ -42,7 +42,7 @@ def join_cells(cells: Sequence[Members], tls: TlsFiles | None, *, timeout_s: flo
     """Adds the cells to cell 0, and spreads the shards evenly if an open cell has none. Idempotent.
     It first waits until each has a feature level. `timeout_s` applies to each step. Raises KvraftError."""
     for members in cells:
-        _await_nodes(members, tls, timeout_s, lambda node: node.cluster.status().feature_level > 0)
+        await_nodes(members, tls, timeout_s, lambda node: node.cluster.status().feature_level > 0)
     with SyncClient(endpoints_of(cells[0]), tls=tls, timeout_s=timeout_s) as client:
         removed = {cell.cell_id for cell in client.cells.shard_map().cells if cell.state is CellState.REMOVED}
         live = {cell_id: members for cell_id, members in enumerate(cells) if cell_id not in removed}
@@ -59,13 +59,14 @@ def join_cells(cells: Sequence[Members], tls: TlsFiles | None, *, timeout_s: flo
         return node.cells.shard_map(linearizable=False).version >= shard_map.version
 
     for members in live.values():
-        _await_nodes(members, tls, timeout_s, has_map)
+        await_nodes(members, tls, timeout_s, has_map)
     return shard_map
 
 
-def _await_nodes(
+def await_nodes(
     members: Members, tls: TlsFiles | None, timeout_s: float, is_ready: Callable[[SyncClient], bool]
 ) -> None:
+    """Waits until `is_ready` holds for a client of each member. Raises KvraftError."""
     deadline = time.monotonic() + timeout_s
     for node_id, member in members.items():
         with SyncClient(member.client_address, tls=tls, timeout_s=timeout_s) as node:

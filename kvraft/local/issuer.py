@@ -13,7 +13,8 @@ from jwt.algorithms import ECAlgorithm
 from kvraft.api import text_files
 from kvraft.api.limits import DAY_MS
 from kvraft.api.subjects import DEVELOPMENT_ISSUER
-from kvraft.local.private_files import write_private
+from kvraft.process.directories import create_directory
+from kvraft.tls.authority import replace_file
 from kvraft.tls.private_keys import new_key, parse_key, pem_of
 
 NAME = DEVELOPMENT_ISSUER
@@ -51,7 +52,8 @@ class LocalIssuer:
     def load_or_create(cls, directory: Path) -> LocalIssuer:
         """Generates the key unless it exists. Raises OSError, ValueError."""
         if not cls.exists(directory):
-            write_private(directory / _KEY_FILE, pem_of(new_key()))
+            create_directory(directory / _KEY_FILE.parent)
+            replace_file(directory / _KEY_FILE, pem_of(new_key()))
         return cls(directory)
 
     @property

@@ -18,7 +18,7 @@ from types import TracebackType
 from typing import TYPE_CHECKING, Self
 
 from kvraft.client import KvraftError, Role, SyncClient
-from kvraft.local.cells import endpoints_of, join_cells, loopback_cells
+from kvraft.local.cells import await_nodes, endpoints_of, join_cells, loopback_cells
 from kvraft.local.child_nodes import (
     TemporaryDirectory,
     gateway_log_path,
@@ -208,11 +208,7 @@ class LocalCluster:
             for node_id in self._members:
                 self.start(node_id)
             self.leader()
-            self._await_feature_level()
-            if self._has_auth:
-                self._enable_auth()
-            if len(self._cells) > 1:
-                self._join_cells()
+            self._set_up()
             if self._gateway_port is not None:
                 self._start_gateway(f"127.0.0.1:{self._gateway_port}")
         except BaseException:
@@ -225,21 +221,21 @@ class LocalCluster:
     ) -> None:
         self._end()
 
-    def _await_feature_level(self) -> None:
-        """A new cluster records its feature level just after the first election. Raises LocalClusterError."""
-        deadline = time.monotonic() + START_S
-        with SyncClient(self.endpoints, tls=self.tls, timeout_s=1.0) as client:
-            for node_id in self._cells[0]:
-                while self._feature_level(client, node_id) < features.LATEST:
-                    if time.monotonic() > deadline:
-                        raise LocalClusterError(f"node {node_id} did not start\n{self._last_lines()}")
-                    time.sleep(_POLL_S)
+    def _set_up(self) -> None:
+        """Waits for the feature level, which a new cluster records just after its first election. Then
+        enables auth and joins the cells. Raises LocalClusterError."""
 
-    def _feature_level(self, client: SyncClient, node_id: int) -> int:
+        def has_level(node: SyncClient) -> bool:
+            return node.cluster.status().feature_level >= features.LATEST
+
         try:
-            return client.cluster.status(self.endpoint(node_id)).feature_level
-        except KvraftError:
-            return 0
+            await_nodes(self._cells[0], self.tls, START_S, has_level)
+            if self._has_auth:
+                self._enable_auth()
+            if len(self._cells) > 1:
+                join_cells(self._cells, self._admin_tls, timeout_s=START_S)
+        except KvraftError as error:
+            raise LocalClusterError(f"the cluster did not start: {error}\n{self._last_lines()}") from error
 
     def _enable_auth(self) -> None:
         from kvraft.local.auth import LocalAuth  # slow to import, and pytest loads this module in every run
@@ -247,12 +243,6 @@ class LocalCluster:
         assert self._certificates is not None
         self._auth = LocalAuth(self._path, self._certificates)
         self._auth.provision(self.endpoints, timeout_s=START_S)
-
-    def _join_cells(self) -> None:
-        try:
-            join_cells(self._cells, self._admin_tls, timeout_s=START_S)
-        except KvraftError as error:
-            raise LocalClusterError(f"the cells did not join: {error}\n{self._last_lines()}") from error
 
     def _start_gateway(self, address: str) -> None:
         """Starts it and waits until it serves. Raises LocalClusterError."""
