@@ -8,7 +8,7 @@ from kvraft.client import PushOutcome, PushState, PushToken, PushTokenKind, Push
 from kvraft.console.values import printable
 
 
-def explain(device_id: str, push: PushTokenList, *, is_connected: bool, is_suspended: bool) -> str:
+def explain(device_id: str, push: PushTokenList, *, is_suspended: bool) -> str:
     """Returns plain text."""
     if is_suspended:
         return "It gets no alerts, because the user is suspended."
@@ -16,7 +16,7 @@ def explain(device_id: str, push: PushTokenList, *, is_connected: bool, is_suspe
     if token is None or not token.token:
         cause = _without_token(device_id, push, has_voip_token=token is not None)
         return f"It gets no alerts, because {cause}."
-    if token.state is PushState.ONLINE or (is_connected and token.state is PushState.UNKNOWN):
+    if token.state is PushState.ONLINE:
         return "It is connected, so it receives messages directly and is not notified."
     return _pending(token) if token.pending else _idle(token)
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from urllib.parse import parse_qsl, quote
+from urllib.parse import parse_qsl, quote, urlencode
 
 from starlette.exceptions import HTTPException
 
@@ -72,9 +72,7 @@ class PageRequest:
 def link(path: str, **values: object) -> str:
     """Returns a path with a query string. Values of None are omitted."""
     given = {name: value for name, value in values.items() if value is not None}
-    query = "&".join(
-        f"{name}={quote(value if isinstance(value, bytes) else str(value))}" for name, value in given.items()
-    )
+    query = urlencode(given, safe="/", quote_via=quote)
     return f"{path}?{query}" if query else path
 
 

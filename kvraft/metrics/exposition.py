@@ -7,16 +7,16 @@ from itertools import accumulate
 
 from prometheus_client import GCCollector, ProcessCollector
 from prometheus_client.exposition import choose_encoder
-from prometheus_client.metrics_core import (
-    CounterMetricFamily,
-    GaugeMetricFamily,
-    HistogramMetricFamily,
-)
+from prometheus_client.metrics_core import CounterMetricFamily, GaugeMetricFamily, HistogramMetricFamily
 from prometheus_client.metrics_core import Metric as Family
 from prometheus_client.registry import Collector, CollectorRegistry
 
 from kvraft.metrics.histogram import Histogram
 from kvraft.metrics.table import Kind, Metric, SeenT
+
+_PROCESS = CollectorRegistry()
+ProcessCollector(registry=_PROCESS)
+GCCollector(registry=_PROCESS)
 
 
 def read(metrics: Iterable[Metric[SeenT]], seen: SeenT) -> list[Family]:
@@ -49,16 +49,6 @@ class _Collected(Collector):
 
     def collect(self) -> Iterator[Family]:
         yield from self._families
-
-
-def _process_registry() -> CollectorRegistry:
-    registry = CollectorRegistry()
-    ProcessCollector(registry=registry)
-    GCCollector(registry=registry)
-    return registry
-
-
-_PROCESS = _process_registry()
 
 
 def _family(metric: Metric[SeenT], seen: SeenT) -> Family:

@@ -10,6 +10,10 @@ from datetime import UTC, datetime, timedelta
 from pathlib import Path
 
 import click
+from rich.console import Console
+from rich.filesize import decimal
+from rich.table import Table
+from rich.text import Text
 
 from kvraft.api import text_files
 from kvraft.api.invitation import Invitation
@@ -90,8 +94,8 @@ def _row_of(node: Found) -> Mapping[str, str]:
         "DIGEST": "diverged" if node.is_diverged else f"{node.applied.digest & NUMBER_MAX:016x}",
         "MEMBERS": _members(node.configuration),
         "LEVEL": str(node.configuration.level),
-        "LOG": _size(node.log_bytes),
-        "STATE": _size(node.state_bytes),
+        "LOG": decimal(node.log_bytes),
+        "STATE": decimal(node.state_bytes),
         "FORMAT": str(node.data_format),
     }
 
@@ -137,18 +141,8 @@ def _members(configuration: Configuration) -> str:
     return f"{voters} and learners {learners}" if learners else voters
 
 
-def _size(size_bytes: int) -> str:
-    from rich.filesize import decimal
-
-    return decimal(size_bytes)
-
-
 def _print_table(rows: Iterable[Mapping[str, str]]) -> None:
     """Never cut, however narrow the terminal."""
-    from rich.console import Console
-    from rich.table import Table
-    from rich.text import Text
-
     filled = list(rows)
     if filled:
         table = Table(*filled[0], box=None, pad_edge=False, header_style="bold")

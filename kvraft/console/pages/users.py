@@ -51,9 +51,7 @@ async def user(request: PageRequest) -> Mapping[str, object]:
         "media": await client.media.list(name, page_size=LISTED_MAX),
         "tokens": {token.device_id: token for token in push.tokens},
         "notifications": {
-            device.device_id: explain(
-                device.device_id, push, is_connected=device.device_id in sessions, is_suspended=is_suspended
-            )
+            device.device_id: explain(device.device_id, push, is_suspended=is_suspended)
             for device in devices.devices
         },
         "conversations": conversations,
