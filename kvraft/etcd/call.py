@@ -3,18 +3,14 @@
 from __future__ import annotations
 
 from collections import OrderedDict
-from collections.abc import AsyncGenerator, AsyncIterator, Callable, Mapping, Sequence
+from collections.abc import AsyncGenerator, AsyncIterator, Callable, Sequence
 from contextlib import aclosing
 from dataclasses import dataclass, field
-from functools import cache
 from typing import Any, TypeVar
 
 import grpc.aio
-from google.protobuf import message_factory
-from google.protobuf.descriptor import MethodDescriptor
 from google.protobuf.message import Message
 
-from kvraft.api.operations import rpcs
 from kvraft.client.wire.endpoint import Endpoint, answer
 from kvraft.client.wire.method import Method
 from kvraft.client.wire.status import error_of_attempt
@@ -56,7 +52,7 @@ class EtcdCall:
 
     async def invoke(self, request: Message, response_type: type[ResponseT]) -> ResponseT:
         """Calls the unary kvraft RPC that takes this type of request. Raises KvraftError."""
-        response = await self.caller.call(_methods()[type(request)], request, self.timeout_s)
+        response = await self.caller.call(request, self.timeout_s)
         assert isinstance(response, response_type), response
         return response
 
@@ -97,9 +93,3 @@ class EtcdCall:
                     attempts.failed(error_of_attempt(status, method, endpoint.address))
                 finally:
                     stream.cancel()
-
-
-@cache
-def _methods() -> Mapping[type[Message], MethodDescriptor]:
-    """Returns kvraft's RPCs by request type."""
-    return {message_factory.GetMessageClass(method.input_type): method for method in rpcs().values()}

@@ -164,8 +164,8 @@ class GatewayCall:
             _set_idempotency_key(request, key)
         return request
 
-    def invoke(self, request: Message, method: MethodDescriptor | None = None) -> Awaitable[Message]:
-        """Sends the request to the cluster. `method` replaces the admitted one, for conditional writes."""
+    def invoke(self, request: Message) -> Awaitable[Message]:
+        """Sends the request to the cluster."""
         if is_long_poll(request):
             self._slot.release()
             return self._long_poll(request)
@@ -173,12 +173,12 @@ class GatewayCall:
             return reader_epochs.acknowledge(self.caller, request, self.left_s)
         if type(request) in CHECKED and (hook := self._shared.hook_for(self.token)) is not None:
             return self._call_if_allowed(hook, request)
-        return self.caller.call(method or self._method, request, self.left_s())
+        return self.caller.call(request, self.left_s())
 
     async def _call_if_allowed(self, hook: Authorizer, request: Message) -> Message:
         user_id = await hook.user_of(self.caller, self.token)
         if hook.is_approved(user_id, request):
-            return await self.caller.call(self._method, request, self.left_s())
+            return await self.caller.call(request, self.left_s())
         # A slow decision must hold nothing for which other users wait.
         self._slot.release()
         had_turn = self._upload.end_turn()
@@ -191,7 +191,7 @@ class GatewayCall:
             await self._upload.wait_for_turn(self._shared.slots.wait_s(left_s))
         await self._slot.acquire(self.token, None, kind_of(self._method.name), self.timeout_s)
         try:
-            response = await self.caller.call(self._method, request, self.left_s())
+            response = await self.caller.call(request, self.left_s())
         except KvraftError as error:
             raise refused_sends.error_for(refusals.get(0), error) from None
         refused_sends.report_in_batch(refusals, response)
@@ -200,7 +200,7 @@ class GatewayCall:
     async def _long_poll(self, request: Message) -> Message:
         """Waits for messages or the entries of a feed. A gateway that stops cuts the wait short."""
         with self._shared.streams.open("polls") as end:
-            polling = asyncio.create_task(self.caller.call(self._method, request, self.timeout_s))
+            polling = asyncio.create_task(self.caller.call(request, self.timeout_s))
             try:
                 await asyncio.wait((polling, end), return_when=asyncio.FIRST_COMPLETED)
                 if polling.done():
@@ -212,7 +212,7 @@ class GatewayCall:
         if type(request) is change_pb2.LeaseChangesRequest:
             return change_pb2.LeaseChangesResponse()
         request.ClearField("wait")
-        return await self.caller.call(self._method, request, self.timeout_s)
+        return await self.caller.call(request, self.timeout_s)
 
     def _limit(self, write_bytes_max: int) -> int:
         return self._shared.backend.policy.bytes_max(write_bytes_max if self._writes else READ_BYTES_MAX)

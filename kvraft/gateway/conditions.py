@@ -13,8 +13,6 @@ from kvraft.proxy.parsing import invalid
 from kvraft.proxy.problems import Problem
 from kvraft.v1 import kv_pb2
 
-_COMPARE_AND_SET = kv_pb2.DESCRIPTOR.services_by_name["KvService"].methods_by_name["CompareAndSet"]
-
 
 def etag_of(response: Message) -> str | None:
     """Returns the ETag of the key that was read or written, if there is one."""
@@ -47,7 +45,7 @@ async def write(call: GatewayCall, request: Request, asked: Any) -> Message:
         swap.delete = True
     else:
         swap.value, swap.lease_id = asked.value, asked.lease_id
-    response = await call.invoke(swap, _COMPARE_AND_SET)
+    response = await call.invoke(swap)
     assert isinstance(response, kv_pb2.CompareAndSetResponse)
     if not response.succeeded:
         raise _mismatch(f'"{response.current.mod_revision}"' if response.HasField("current") else None)

@@ -16,8 +16,6 @@ from kvraft.proxy.problems import Problem
 from kvraft.v1 import auth_pb2
 from kvraft.wire.rate_limit import Pace
 
-WHO_AM_I = auth_pb2.DESCRIPTOR.services_by_name["AuthService"].methods_by_name["WhoAmI"]
-
 _log = structlog.get_logger(__name__)
 _log_pace = Pace(1)
 

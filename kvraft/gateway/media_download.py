@@ -35,8 +35,7 @@ _SEND_BYTES = 16 << 10
 """h2corn queues a fixed number of sends for a stalled client, whatever their size."""
 _STORE_S = 12.0
 """Added to the timeout of each chunk, which may wait for a slot and for the object store."""
-_METHODS = media_pb2.DESCRIPTOR.services_by_name["MediaService"].methods_by_name
-_DOWNLOAD = method_of(_METHODS["DownloadMedia"])
+_DOWNLOAD = method_of(media_pb2.DownloadMediaRequest)
 
 _log = structlog.get_logger(__name__)
 
@@ -56,7 +55,7 @@ async def download(
         consistency=asked.consistency,
         min_revision=asked.min_revision,
     )
-    found = await caller.call(_METHODS["GetMedia"], get, timeout_s)
+    found = await caller.call(get, timeout_s)
     assert isinstance(found, media_pb2.GetMediaResponse)
     headers, size_bytes = media_headers.of_download(found.media), found.media.ref.size_bytes
     if conditions.is_not_modified(request, headers["ETag"]):

@@ -31,7 +31,7 @@ _ADMISSION_S = 12.0
 _DISCARD_S, _DISCARD_GAP_S = 30.0, 2.0
 _BODY_READ = "kvraft.body_read"
 """In the scope of a request whose body has ended."""
-_METHOD = method_of(media_pb2.DESCRIPTOR.services_by_name["MediaService"].methods_by_name["UploadMedia"])
+_METHOD = method_of(media_pb2.UploadMediaRequest)
 
 
 async def upload(caller: Caller, first: media_pb2.UploadMediaRequest, request: Request) -> Response:

@@ -20,10 +20,6 @@ from kvraft.proxy.backend import Caller
 from kvraft.v1 import message_pb2, session_pb2
 
 _ACKNOWLEDGE_ATTEMPTS = 3
-_ACKNOWLEDGE = message_pb2.DESCRIPTOR.services_by_name["MessageService"].methods_by_name[
-    "AcknowledgeMessages"
-]
-_GET_SESSION = session_pb2.DESCRIPTOR.services_by_name["SessionService"].methods_by_name["GetSession"]
 
 
 async def acknowledge(
@@ -35,7 +31,7 @@ async def acknowledge(
     try:
         for _ in range(_ACKNOWLEDGE_ATTEMPTS - 1):  # the session may change between two calls
             try:
-                return await caller.call(_ACKNOWLEDGE, attempt, left_s())
+                return await caller.call(attempt, left_s())
             except KvraftError as error:
                 if error.reason != Reason.SESSION_SUPERSEDED.name:
                     raise
@@ -44,7 +40,7 @@ async def acknowledge(
                 if epoch is None:
                     raise
                 attempt = _with_epoch(request, epoch)
-        return await caller.call(_ACKNOWLEDGE, attempt, left_s())
+        return await caller.call(attempt, left_s())
     except KvraftError as final:
         raise in_doubt(final, maybe_applied=maybe_applied) from None
 
@@ -56,7 +52,7 @@ async def _reader_epoch(
     kind or the caller may not look."""
     lookup = session_pb2.GetSessionRequest(user_id=request.user_id, device_id=request.device_id)
     try:
-        found: Any = await caller.call(_GET_SESSION, lookup, left_s())
+        found: Any = await caller.call(lookup, left_s())
     except PermissionDenied:
         return None
     except KvraftError as error:

@@ -132,7 +132,7 @@ class Rest:
         if isinstance(asked, media_pb2.DownloadMediaRequest):
             return await media_download.download(call.caller, asked, request, call.timeout_s)
         if is_event_stream or isinstance(asked, session_pb2.WatchPresenceRequest):
-            events, quiet_s = _events(call.caller, route, asked, request), None
+            events, quiet_s = _events(call.caller, asked, request), None
             is_online = self._sse_online if online is None else online
             if is_online and isinstance(asked, message_pb2.PullMessagesRequest):
                 events = reader_sessions.while_online(
@@ -203,7 +203,7 @@ async def _once(call: GatewayCall, route: Route, asked: Message, request: Reques
 
 async def _lines(call: GatewayCall, route: Route, asked: Message) -> Response:
     """Streams one line per response. An error after the first response becomes the last line."""
-    parts = call.caller.stream(route.method, asked, call.left_s())
+    parts = call.caller.stream(asked, call.left_s())
     first = await anext(parts, None)
 
     async def told() -> AsyncIterator[bytes]:
@@ -234,12 +234,12 @@ def _split_online(query: bytes) -> tuple[bytes, bool | None]:
     return rest, found == [b"online=true"] if found else None
 
 
-def _events(caller: Caller, route: Route, asked: Message, request: Request) -> AsyncGenerator[bytes, None]:
+def _events(caller: Caller, asked: Message, request: Request) -> AsyncGenerator[bytes, None]:
     text = request.headers.get("last-event-id", "")
     last = read_revision("Last-Event-ID", text) if text else None
     match asked:
         case message_pb2.PullMessagesRequest():
-            events = sse.messages(caller, route.method, asked, last)
+            events = sse.messages(caller, asked, last)
         case kv_pb2.RangeRequest():
             _refuse_others("range", asked)
             events = sse.changes(caller, asked.range, last)

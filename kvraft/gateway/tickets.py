@@ -28,7 +28,7 @@ from kvraft.api.reasons import Reason
 from kvraft.client.errors import Unauthenticated
 from kvraft.gateway import media_download
 from kvraft.gateway.calls import Shared, token_of
-from kvraft.gateway.identity import WHO_AM_I, is_trusted_origin, subject_of
+from kvraft.gateway.identity import is_trusted_origin, subject_of
 from kvraft.gateway.metrics import METHOD
 from kvraft.gateway.slots import Slot
 from kvraft.gateway.streaming.sse import EVENTS
@@ -89,7 +89,7 @@ class Tickets:
         return response
 
     async def _issue(self, request: Request, path: str) -> Response:
-        request.scope[METHOD] = WHO_AM_I.name
+        request.scope[METHOD] = "WhoAmI"
         token = token_of(dict(request.scope["headers"]))
         if not token:
             raise _missing("a ticket requires the header `Authorization: Bearer TOKEN`")
@@ -98,7 +98,7 @@ class Tickets:
         caller = await self._backend.caller(token, next((m for m in _STREAMED if m in allowed), _STREAMED[0]))
         with caller.busy(), Slot(self._slots) as slot:
             await slot.acquire(token, PATH, Kind.SET_UP)
-            verified = await caller.call(WHO_AM_I, auth_pb2.WhoAmIRequest())
+            verified = await caller.call(auth_pb2.WhoAmIRequest())
         assert isinstance(verified, auth_pb2.WhoAmIResponse)
         lifetime_s = LIFETIME_S_MAX
         if verified.HasField("expire_time"):

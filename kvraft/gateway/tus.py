@@ -28,7 +28,7 @@ from kvraft.gateway.routes import Route, routes
 from kvraft.gateway.slots import Slot
 from kvraft.proxy.parsing import invalid
 from kvraft.proxy.problems import Problem
-from kvraft.v1.media_pb2 import DESCRIPTOR, DeleteMediaRequest, Media, UploadMediaRequest, UploadProgress
+from kvraft.v1.media_pb2 import DeleteMediaRequest, Media, UploadMediaRequest, UploadProgress
 
 VERSION = "1.0.0"
 RESPONSE_HEADERS = (
@@ -47,7 +47,6 @@ _CAPABILITIES = {
     "Tus-Extension": "creation,expiration,termination",
 }
 _LINGER_S = 5.0
-_DELETE = DESCRIPTOR.services_by_name["MediaService"].methods_by_name["DeleteMedia"]
 _CONTENT_TYPE = "application/offset+octet-stream"
 _PATH = re.compile(r"/v1/users/(?P<user_id>[^/]+)/media(?:/?|/(?P<media_id>[^/]+)/content)")
 _OF_ENDPOINT = {"POST": UploadMediaRequest.ACTION_CREATE}
@@ -138,10 +137,10 @@ async def answer(call: GatewayCall, slot: Slot, found: Match) -> Response:
 
 async def _delete(call: GatewayCall, media: Media) -> None:
     """Terminates a complete upload. A client that only cleans up must not take a file from its recipients."""
-    call.caller.allowance.check_method(_DELETE.name)
+    call.caller.allowance.check_method("DeleteMedia")
     if media.references:
         raise invalid("a message references the file; to delete it, omit `/content` from the path")
-    await call.invoke(DeleteMediaRequest(user_id=media.user_id, media_id=media.media_id), _DELETE)
+    await call.invoke(DeleteMediaRequest(user_id=media.user_id, media_id=media.media_id))
 
 
 def _describe(first: UploadMediaRequest, request: Request) -> None:

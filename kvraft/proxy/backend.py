@@ -18,11 +18,10 @@ from kvraft.api.reasons import Reason
 from kvraft.client.errors import Unauthenticated, Unavailable
 from kvraft.client.wire.cell_map import PROBE_TIMEOUT_S
 from kvraft.client.wire.endpoint import are_on_this_machine
-from kvraft.client.wire.method import Method
 from kvraft.client.wire.status import error_of_attempt
 from kvraft.client.wire.token import Headers
 from kvraft.proxy.cache import Cache, Totals
-from kvraft.proxy.callers import Caller, Service, method_of
+from kvraft.proxy.callers import STATUS, Caller, Service, method_of
 from kvraft.proxy.cells import CellDirectory
 from kvraft.proxy.policy import Policy
 from kvraft.proxy.pool import headers_for
@@ -34,12 +33,7 @@ __all__ = ["Backend", "Caller", "auth_disabled", "method_of"]
 
 CALLERS_MAX = 1_000
 """Idle services that are kept, and as many idle end users. The least recently used one is evicted."""
-_GET: Method[kv_pb2.GetResponse] = method_of(
-    kv_pb2.DESCRIPTOR.services_by_name["KvService"].methods_by_name["Get"]
-)
-_STATUS: Method[cluster_pb2.StatusResponse] = method_of(
-    cluster_pb2.DESCRIPTOR.services_by_name["ClusterService"].methods_by_name["Status"]
-)
+_GET = method_of(kv_pb2.GetRequest)
 _PROBE = kv_pb2.GetRequest(key=LEADER_PROBE_KEY)
 
 
@@ -125,7 +119,7 @@ class Backend:
         headers = (*headers_for(""), (OPEN_PROXY_HEADER, own_address))
         for address in random.sample(pool.addresses, len(pool.addresses)):
             with suppress(grpc.aio.AioRpcError):
-                status = await pool.endpoint(address, headers).unary(_STATUS, request, PROBE_TIMEOUT_S)
+                status = await pool.endpoint(address, headers).unary(STATUS, request, PROBE_TIMEOUT_S)
                 if status.feature_level:
                     return status.feature_level
         return None

@@ -15,12 +15,11 @@ from typing import Any
 
 import grpc.aio
 from google.protobuf import message_factory
-from google.protobuf.descriptor import MethodDescriptor
 from google.protobuf.message import Message
 
 from kvraft.api.authorization import LEADER_PROBE_KEY
 from kvraft.api.limits import REQUEST_BYTES_MAX
-from kvraft.api.operations import carried, operations
+from kvraft.api.operations import carried, operations, rpcs
 from kvraft.client.errors import Unavailable
 from kvraft.client.results import Header
 from kvraft.client.wire.attempts import Attempts
@@ -51,6 +50,7 @@ from kvraft.v1 import (
     user_data_pb2,
 )
 
+STATUS = Method("/kvraft.v1.ClusterService/Status", cluster_pb2.StatusResponse.FromString)
 STATUS_S = 1.0
 """The timeout for the leader's status."""
 BATCHED_BYTES_MAX = REQUEST_BYTES_MAX - 64
@@ -110,21 +110,21 @@ class Caller:
         """The endpoints, with this caller's credentials."""
         return PooledFailover(self._nodes.calls, self._headers, self._nodes.current)
 
-    async def call(self, method: MethodDescriptor, request: Any, timeout_s: float | None = None) -> Message:
+    async def call(self, request: Any, timeout_s: float | None = None) -> Message:
         """Makes a unary call. `timeout_s` replaces the gateway's timeout. Raises KvraftError."""
-        if (direct := self._at_owner(method, request)) is not None:
-            return await direct.call(method, request, timeout_s)
-        return await self._call_here(method, request, timeout_s)
+        if (direct := self._at_owner(request)) is not None:
+            return await direct.call(request, timeout_s)
+        return await self._call_here(request, timeout_s)
 
-    def _at_owner(self, method: MethodDescriptor, request: Message) -> Caller | None:
+    def _at_owner(self, request: Message) -> Caller | None:
         """Returns this caller at the cell that should get the request, unless that is its own."""
         cells = self._cells
         if cells is None or cells.is_idle:
             return None
-        known = method_of(method)
-        if needs_home(known.path) or (known.path.startswith(_AUTH) and type(request) in _command_paths()):
+        method = method_of(type(request))
+        if needs_home(method.path) or (method.path.startswith(_AUTH) and type(request) in _command_paths()):
             nodes = cells.home
-        elif (owners := owners_of(known, request)) and not isinstance(request, _OF_MANY_USERS):
+        elif (owners := owners_of(method, request)) and not isinstance(request, _OF_MANY_USERS):
             nodes = self._nodes_of(owners[0])
         elif cells.is_sharded:
             choose = partial(self._nodes_of, self._own_user() or (owners[0] if owners else ""))
@@ -147,17 +147,18 @@ class Caller:
     def _at(self, nodes: Nodes) -> Caller:
         return Caller(nodes, self._headers, self.allowance)
 
-    async def _call_here(self, method: MethodDescriptor, request: Any, timeout_s: float | None) -> Message:
-        known: Method[Message] = method_of(method)
+    async def _call_here(self, request: Any, timeout_s: float | None) -> Message:
+        method = method_of(type(request))
         failover = self.failover if timeout_s is None else self.failover.with_timeout(timeout_s)
         if _is_ephemeral(request):
-            return await attempts_on(self._nodes.to_leader(self._headers), failover).call(known, request)
+            return await attempts_on(self._nodes.to_leader(self._headers), failover).call(method, request)
         if isinstance(request, cluster_pb2.StatusRequest):
-            return await self._status(failover, method_of(method), request)
+            return await self._status(failover, request)
         if is_long_poll(request):
-            return await _long_poll(failover, known, request, timeout_s)
+            return await _long_poll(failover, method, request, timeout_s)
         has_key = bool(getattr(request, "request_id", None) and request.request_id.idempotency_key)
-        return await self._send(failover.attempts(repeatable=has_key or known.is_repeatable), known, request)
+        attempts = failover.attempts(repeatable=has_key or method.is_repeatable)
+        return await self._send(attempts, method, request)
 
     async def _send(self, attempts: Attempts, method: Method[Message], request: Message) -> Message:
         response = await attempts.call(method, request)
@@ -165,22 +166,17 @@ class Caller:
             self._nodes.follow_leader(header, self._headers)
         return response
 
-    async def _status(
-        self,
-        failover: Failover,
-        method: Method[cluster_pb2.StatusResponse],
-        request: cluster_pb2.StatusRequest,
-    ) -> Message:
+    async def _status(self, failover: Failover, request: cluster_pb2.StatusRequest) -> Message:
         """Returns the leader's status, if there is a leader. Clients then take the gateway for the leader,
         and open their receive streams here."""
         pacing = failover.pacing()
-        status = await failover.call(method, request)
+        status = await failover.call(STATUS, request)
         if status.header.leader_id not in (0, status.header.member_id):
             route = self._nodes.to_leader(self._headers)
             with suppress(Unavailable, grpc.aio.AioRpcError):
                 leader = await route.find(pacing.left_s * WAIT_SHARE)
                 timeout_s = min(STATUS_S, pacing.left_s * WAIT_SHARE)
-                leader_status: cluster_pb2.StatusResponse = await leader.unary(method, request, timeout_s)
+                leader_status = await leader.unary(STATUS, request, timeout_s)
                 if leader_status.header.leader_id == leader_status.header.member_id:
                     return leader_status
                 route.leave(leader)
@@ -236,17 +232,15 @@ class Caller:
             if others != 1:
                 self._streams -= 1
 
-    async def stream(
-        self, method: MethodDescriptor, request: Message, timeout_s: float | None = None
-    ) -> AsyncIterator[Message]:
+    async def stream(self, request: Message, timeout_s: float | None = None) -> AsyncIterator[Message]:
         """Yields the responses of a server stream. The first must arrive within `timeout_s`, by default the
         gateway's timeout. Raises KvraftError."""
-        known = method_of(method)
-        route = self.route(path=known.path)
+        method = method_of(type(request))
+        route = self.route(path=method.path)
         pacing = route.failover.with_timeout(timeout_s or route.pool.timeout_s).pacing()
         address = await route.find_address(pacing.left_s * WAIT_SHARE, fails_fast=True)
         endpoint = route.pool.endpoint(address, route.headers)
-        call = endpoint.stream(known, request)
+        call = endpoint.stream(method, request)
         try:
             with self.busy():
                 part = await answer(call.read(), pacing.left_s)
@@ -254,7 +248,7 @@ class Caller:
                     yield part
                     part = await call.read()
         except grpc.aio.AioRpcError as status:
-            raise error_of_attempt(status, known, endpoint.address) from None
+            raise error_of_attempt(status, method, endpoint.address) from None
         finally:
             call.cancel()
 
@@ -272,10 +266,10 @@ class _InAnyCell(Caller):
     def failover(self) -> Failover:
         return AnyCell(self._choose, self._headers)
 
-    async def call(self, method: MethodDescriptor, request: Any, timeout_s: float | None = None) -> Message:
+    async def call(self, request: Any, timeout_s: float | None = None) -> Message:
         if isinstance(request, _PUSH_FEED) and not (request.HasField("request_id") or is_long_poll(request)):
             request.request_id.idempotency_key = secrets.token_bytes(16)  # makes it safe to retry
-        return await self._call_here(method, request, timeout_s)
+        return await self._call_here(request, timeout_s)
 
 
 class Service(Caller):
@@ -307,12 +301,12 @@ class Service(Caller):
         """The endpoints, with this caller's credentials."""
         return self._failover
 
-    async def call(self, method: MethodDescriptor, request: Any, timeout_s: float | None = None) -> Message:
+    async def call(self, request: Any, timeout_s: float | None = None) -> Message:
         """Makes a unary call. `timeout_s` replaces the gateway's timeout. Raises KvraftError."""
         self.in_flight += 1  # as `busy`, which costs a tenth of a call
         try:
-            if (direct := self._at_owner(method, request)) is not None:
-                return await direct.call(method, request, timeout_s)
+            if (direct := self._at_owner(request)) is not None:
+                return await direct.call(request, timeout_s)
             if type(request) is kv_pb2.GetRequest:
                 if (cached := self._cache.answer(request)) is not None:
                     return cached
@@ -320,8 +314,8 @@ class Service(Caller):
                     return await self._get(request, timeout_s)
             path = _command_paths().get(type(request))
             if path is not None and _fits_pipeline(request):
-                return await self._write(method, path, request, timeout_s)
-            return await self._call_here(method, request, timeout_s)
+                return await self._write(path, request, timeout_s)
+            return await self._call_here(request, timeout_s)
         finally:
             self.in_flight -= 1
 
@@ -338,15 +332,13 @@ class Service(Caller):
             response.kv.CopyFrom(result.kv)
         return response
 
-    async def _write(
-        self, method: MethodDescriptor, path: Sequence[str], request: Message, timeout_s: float | None
-    ) -> Message:
+    async def _write(self, path: Sequence[str], request: Message, timeout_s: float | None) -> Message:
         command: Any = pipeline_pb2.WriteCommand()
         target = command
         for name in path:
             target = getattr(target, name)
         target.CopyFrom(request)
-        header, result = await self._pipeline.write(command, method.name, timeout_s)
+        header, result = await self._pipeline.write(command, method_of(type(request)).name, timeout_s)
         response: Any = result
         for name in path:
             response = getattr(response, name)
@@ -435,10 +427,10 @@ def _is_ephemeral(request: Any) -> bool:
 
 
 @cache
-def method_of(method: MethodDescriptor) -> Method[Any]:
-    """Returns an RPC as the client library calls it."""
-    response = message_factory.GetMessageClass(method.output_type)
-    return Method(f"/{method.containing_service.full_name}/{method.name}", response.FromString)
+def method_of(request: type[Message]) -> Method[Any]:
+    """Returns the RPC that takes a type of request, as the client library calls it."""
+    (path,) = (path for path, rpc in rpcs().items() if rpc.input_type is request.DESCRIPTOR)
+    return Method(path, message_factory.GetMessageClass(rpcs()[path].output_type).FromString)
 
 
 @cache

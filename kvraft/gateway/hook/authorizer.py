@@ -30,7 +30,6 @@ from kvraft.gateway.hook.webhook import (
     Webhook,
     identity_of,
 )
-from kvraft.gateway.identity import WHO_AM_I
 from kvraft.gateway.settings import GatewaySettings
 from kvraft.metrics.histogram import REQUEST_SECONDS, Histogram
 from kvraft.proxy.backend import Caller
@@ -107,7 +106,7 @@ class Authorizer:
         """Returns a token's verified user, and learns their rate limit. Raises KvraftError, RequestError."""
         key = hashlib.sha256(token.encode()).digest()
         if (user_id := self._users.get(key)) is None:
-            verified: Any = await caller.call(WHO_AM_I, WhoAmIRequest())
+            verified: Any = await caller.call(WhoAmIRequest())
             if not (user_id := str(verified.user_id)):
                 raise RequestError.of(
                     Reason.CREDENTIALS_INVALID if verified.enabled else Reason.AUTH_DISABLED

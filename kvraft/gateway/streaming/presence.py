@@ -18,17 +18,16 @@ from kvraft.proxy.routing import attempts_on
 from kvraft.v1 import session_pb2
 from kvraft.v1.session_pb2 import WatchPresenceResponse
 
-WATCH_PRESENCE = session_pb2.DESCRIPTOR.services_by_name["SessionService"].methods_by_name["WatchPresence"]
+WATCH_PRESENCE = method_of(session_pb2.WatchPresenceRequest)
 
 
 async def updates(caller: Caller, request: session_pb2.WatchPresenceRequest) -> AsyncGenerator[bytes, None]:
     """Yields each non-empty response as JSON. Raises KvraftError."""
-    method = method_of(WATCH_PRESENCE)
     with caller.waiting(request.viewer_id) as route:
         attempts = attempts_on(route, route.failover)
         while True:
             endpoint = await attempts.next()
-            call, timeout_s, has_started = endpoint.stream(method, request), attempts.time_s, False
+            call, timeout_s, has_started = endpoint.stream(WATCH_PRESENCE, request), attempts.time_s, False
             try:
                 with route.on_outage(call.cancel), route.on_stall(endpoint.address, call.cancel):
                     while isinstance(response := await answer(call.read(), timeout_s), WatchPresenceResponse):
@@ -37,7 +36,7 @@ async def updates(caller: Caller, request: session_pb2.WatchPresenceRequest) -> 
                             yield json_of(response)
                 attempts.failed(Unavailable("the node ended the stream", reason=Reason.CONNECTION_LOST.name))
             except grpc.aio.AioRpcError as status:
-                attempts.failed(error_of_attempt(status, method, endpoint.address))
+                attempts.failed(error_of_attempt(status, WATCH_PRESENCE, endpoint.address))
             finally:
                 call.cancel()
             if has_started:

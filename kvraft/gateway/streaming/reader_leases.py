@@ -10,10 +10,7 @@ import random
 from contextlib import aclosing, suppress
 from typing import Any, NamedTuple
 
-from google.protobuf.message import Message
-
 from kvraft.api.addresses import READER_ADDRESS
-from kvraft.api.operations import operations
 from kvraft.api.reasons import Reason
 from kvraft.client.errors import KvraftError, PermissionDenied
 from kvraft.client.users.session_results import SessionEventKind
@@ -27,16 +24,6 @@ _RENEWALS_PER_TTL = 3
 _RETRY_S = (1.0, 8.0)
 _RELEASE_TIMEOUT_S = 2.0
 _OPENINGS = (SessionEventKind.OPENED, SessionEventKind.REPLACED)
-_METHODS = {
-    method.name: method
-    for module in (lease_pb2, session_pb2)
-    for service in module.DESCRIPTOR.services_by_name.values()
-    for method in service.methods
-}
-
-
-async def _call(caller: Caller, request: Message, timeout_s: float | None = None) -> Any:
-    return await caller.call(_METHODS[operations()[type(request)].name], request, timeout_s)
 
 
 class _Current(NamedTuple):
@@ -81,7 +68,7 @@ class ReaderSession:
                 user_id=self._user_id, device_id=self._device_id, epoch=self._epoch
             )
             with suppress(KvraftError):
-                await _call(self._caller, request, _RELEASE_TIMEOUT_S)
+                await self._caller.call(request, _RELEASE_TIMEOUT_S)
 
     async def _keep(self, current: _Current | None) -> None:
         """Renews the lease, and opens a session whenever the device has none."""
@@ -102,7 +89,7 @@ class ReaderSession:
     async def _open(self) -> _Current:
         """Opens a session unless the device has one."""
         self._epoch = 0
-        listed = await _call(self._caller, session_pb2.ListSessionsRequest(user_id=self._user_id))
+        listed: Any = await self._caller.call(session_pb2.ListSessionsRequest(user_id=self._user_id))
         found = next((each for each in listed.sessions if each.device_id == self._device_id), None)
         if found is not None:
             # Continuing an earlier stream's session avoids a gap when a reader reconnects with a new token.
@@ -111,7 +98,7 @@ class ReaderSession:
                 self._epoch = found.epoch
             return _Current(found.epoch, listed.header.revision)
         if not await self._renew_once():
-            granted = await _call(self._caller, lease_pb2.GrantLeaseRequest(ttl_ms=TTL_S * 1_000))
+            granted: Any = await self._caller.call(lease_pb2.GrantLeaseRequest(ttl_ms=TTL_S * 1_000))
             self._lease_id = granted.lease.lease_id
         request = session_pb2.OpenSessionRequest(
             user_id=self._user_id,
@@ -120,20 +107,21 @@ class ReaderSession:
             gateway_address=READER_ADDRESS,
             mode=session_pb2.OPEN_MODE_FAIL_IF_OPEN,
         )
-        self._epoch = int((await _call(self._caller, request)).session.epoch)
+        opened: Any = await self._caller.call(request)
+        self._epoch = opened.session.epoch
         return _Current(self._epoch, listed.header.revision)
 
     async def _renew(self) -> None:
         """Raises KvraftError if the lease is gone, which after a restore no session event reports."""
         while self._lease_id:
             await asyncio.sleep(TTL_S / _RENEWALS_PER_TTL)
-            await _call(self._caller, lease_pb2.KeepAliveLeaseRequest(lease_id=self._lease_id))
+            await self._caller.call(lease_pb2.KeepAliveLeaseRequest(lease_id=self._lease_id))
 
     async def _renew_once(self) -> bool:
         """Returns whether there is a lease."""
         if self._lease_id:
             try:
-                await _call(self._caller, lease_pb2.KeepAliveLeaseRequest(lease_id=self._lease_id))
+                await self._caller.call(lease_pb2.KeepAliveLeaseRequest(lease_id=self._lease_id))
             except KvraftError as error:
                 if error.reason != Reason.LEASE_NOT_FOUND.name:
                     raise

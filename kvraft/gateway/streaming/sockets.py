@@ -25,7 +25,7 @@ from kvraft.client.wire.endpoint import Endpoint
 from kvraft.client.wire.method import Method
 from kvraft.client.wire.status import error_from_status
 from kvraft.gateway.calls import Shared, token_of
-from kvraft.gateway.identity import WHO_AM_I, subject_of
+from kvraft.gateway.identity import subject_of
 from kvraft.gateway.reading import read_off_loop
 from kvraft.gateway.relay import Call, reached
 from kvraft.gateway.slots import Slot, Slots
@@ -40,9 +40,8 @@ from kvraft.proxy.routing import LeaderRoute
 from kvraft.v1 import auth_pb2, message_pb2, session_pb2
 
 PATH = "/v1/socket"
-_RECEIVE = method_of(
-    message_pb2.DESCRIPTOR.services_by_name["MessageService"].methods_by_name["ReceiveMessages"]
-)
+_RECEIVE = method_of(message_pb2.ReceiveMessagesRequest)
+_WHO_AM_I: Method[auth_pb2.WhoAmIResponse] = method_of(auth_pb2.WhoAmIRequest)
 FIRST_S = 10.0
 """The timeout for the first message."""
 _CODE = 4_000
@@ -107,7 +106,7 @@ class _Receiver:
         Raises AioRpcError, Unauthenticated, Problem."""
         self._leader.headers = self._backend.headers(token, self._client_id)
         self._endpoint = self._leader.endpoint_at(self._endpoint)
-        verified = await self._who_am_i(timeout_s)
+        verified = await self._endpoint.unary(_WHO_AM_I, auth_pb2.WhoAmIRequest(), timeout_s)
         subject = subject_of(token, verified) if verified.enabled else None
         if subject is not None and self._subject not in (None, subject):
             raise Problem(403, "FORBIDDEN", "the new token is for another user or device; open a new socket")
@@ -115,16 +114,12 @@ class _Receiver:
         await self._presence.authenticate(token)
         return verified
 
-    async def _who_am_i(self, timeout_s: float) -> auth_pb2.WhoAmIResponse:
-        method: Method[auth_pb2.WhoAmIResponse] = method_of(WHO_AM_I)
-        return await self._endpoint.unary(method, auth_pb2.WhoAmIRequest(), timeout_s)
-
     async def _cause_of(self, status: grpc.aio.AioRpcError) -> KvraftError:
         """Returns why the stream ended. An expired or revoked token is reported as such."""
         error = self._error_of(status)
         if error.reason == Reason.RIGHTS_CHANGED.name:
             try:
-                await self._who_am_i(self._backend.timeout_s)
+                await self._endpoint.unary(_WHO_AM_I, auth_pb2.WhoAmIRequest(), self._backend.timeout_s)
             except grpc.aio.AioRpcError as refusal:
                 return self._error_of(refusal)
         elif is_retried(error):

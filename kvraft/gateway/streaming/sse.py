@@ -17,7 +17,6 @@ from itertools import groupby
 from operator import attrgetter
 
 import grpc.aio
-from google.protobuf.descriptor import MethodDescriptor
 from starlette.responses import Response
 from starlette.types import Receive, Scope, Send
 
@@ -26,7 +25,7 @@ from kvraft.client.errors import KvraftError, ResourceExhausted, Unavailable
 from kvraft.client.kv.keys import KeyRange
 from kvraft.client.kv.watch import Event
 from kvraft.client.wire.attempts import is_retried
-from kvraft.client.wire.method import Method, serialize
+from kvraft.client.wire.method import serialize
 from kvraft.client.wire.pacing import pause_s
 from kvraft.client.wire.status import error_of_attempt
 from kvraft.gateway.open_streams import OpenStreams
@@ -50,6 +49,7 @@ _COMMENT = b":\n\n"
 _RETRY_MS = (1_000, 3_000)
 """The range of reconnect delays, randomized because thousands of browsers may reconnect at once."""
 _RNG = random.Random()
+_PULL = method_of(message_pb2.PullMessagesRequest)
 _HEADERS = [
     (b"content-type", EVENTS.encode()),
     (b"cache-control", b"no-store"),
@@ -140,7 +140,7 @@ async def _send_chunk(send: Send, text: bytes) -> None:
 
 
 async def messages(
-    caller: Caller, method: MethodDescriptor, request: message_pb2.PullMessagesRequest, last: int | None
+    caller: Caller, request: message_pb2.PullMessagesRequest, last: int | None
 ) -> AsyncGenerator[bytes, None]:
     """Yields the messages of a device, in the order of its queue, and those to come. They stay in the queue
     until they are acknowledged, by a call of its own. Raises KvraftError."""
@@ -153,7 +153,7 @@ async def messages(
         while True:
             route = caller.route(request.user_id, route)  # the user may have moved to another cell
             try:
-                events = await _pull(route, method_of(method), request)
+                events = await _pull(route, request)
             except KvraftError as error:
                 is_throttled = isinstance(error, ResourceExhausted) and has_started
                 if not (is_retried(error) or is_throttled):
@@ -170,25 +170,21 @@ async def messages(
                 await asyncio.sleep(pause_s(failures, _RNG))
 
 
-async def _pull(
-    route: NodeRoute,
-    method: Method[message_pb2.PullMessagesResponse],
-    request: message_pb2.PullMessagesRequest,
-) -> bytes:
+async def _pull(route: NodeRoute, request: message_pb2.PullMessagesRequest) -> bytes:
     """Makes one attempt, advances the request's cursor and returns the events. Every idle stream waits here,
     so it uses the pool directly: an `Endpoint` for each would cost several KiB. Raises KvraftError."""
     address = await route.find_address()
     try:
         async with asyncio.timeout(None) as stall:
             with route.on_stall(address, partial(stall.reschedule, 0)):
-                response = await route.pool.channel(address).unary_unary(
-                    method.path, serialize, method.parse
-                )(request, timeout=request.wait.seconds + 1 + route.pool.timeout_s, metadata=route.headers)
+                response = await route.pool.channel(address).unary_unary(_PULL.path, serialize, _PULL.parse)(
+                    request, timeout=request.wait.seconds + 1 + route.pool.timeout_s, metadata=route.headers
+                )
     except TimeoutError:
         route.forget(address)
         raise Unavailable("the node has stalled", reason="CONNECTION_LOST") from None
     except grpc.aio.AioRpcError as status:
-        error = error_of_attempt(status, method, address)
+        error = error_of_attempt(status, _PULL, address)
         if is_retried(error) or error.reason == Reason.OVERLOADED.name:
             route.forget(address)
         try:

@@ -44,9 +44,9 @@ class Site:
         """Those of the calls to the cluster."""
         call = Service.call
 
-        def record(caller: Service, method: Any, request: Any, timeout_s: float | None = None) -> Any:
+        def record(caller: Service, request: Any, timeout_s: float | None = None) -> Any:
             self.timeouts.append(timeout_s)
-            return call(caller, method, request, timeout_s)
+            return call(caller, request, timeout_s)
 
         monkeypatch.setattr(Service, "call", record)
 
@@ -148,10 +148,10 @@ def test_the_default_timeout_covers_the_hook(site: Site) -> None:
 def test_the_attempts_of_an_acknowledgement_share_one_timeout(
     site: Site, applied: Any, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    async def call(_: Service, method: Any, request: Any, timeout_s: float | None) -> Any:
+    async def call(_: Service, request: Any, timeout_s: float | None) -> Any:
         site.timeouts.append(timeout_s)
         site.wait(0.5)
-        if method.name == "GetSession":
+        if isinstance(request, session_pb2.GetSessionRequest):
             return session_pb2.GetSessionResponse(session={"epoch": 7, "gateway_address": READER_ADDRESS})
         raise Aborted("superseded", reason="SESSION_SUPERSEDED", applied=applied)
 

@@ -81,14 +81,13 @@ def test_idle_watch_still_reports_its_resume_revision() -> None:
         async with one_node() as served:
             backend = Backend(served.endpoints, None, 5.0)
             caller = await backend.caller("")
-            put = kv_pb2.DESCRIPTOR.services_by_name["KvService"].methods_by_name["Put"]
 
             begun, said = await heard(caller, 0, prefix=b"cfg")
             for _ in range(3):
-                await caller.call(put, kv_pb2.PutRequest(key=b"other"))
+                await caller.call(kv_pb2.PutRequest(key=b"other"))
             reached, nothing = await heard(caller, begun + 3, begun, prefix=b"cfg")
             assert (said, nothing) == ([], [])
-            await caller.call(put, kv_pb2.PutRequest(key=b"cfg"))
+            await caller.call(kv_pb2.PutRequest(key=b"cfg"))
             changed, said = await heard(caller, reached + 1, reached, prefix=b"cfg")
             assert changed > reached
             assert b"Y2Zn" in said[0]
@@ -132,9 +131,8 @@ def test_a_failed_pull_is_retried_without_waiting(monkeypatch: pytest.MonkeyPatc
 
     async def story() -> None:
         backend = Backend("127.0.0.1:1", None, 1.0)
-        method = message_pb2.DESCRIPTOR.services_by_name["MessageService"].methods_by_name["PullMessages"]
         request = message_pb2.PullMessagesRequest()
-        async with aclosing(messages(await backend.caller(""), method, request, None)) as events:
+        async with aclosing(messages(await backend.caller(""), request, None)) as events:
             for _ in range(3):
                 await anext(events)
         await backend.close()

@@ -72,21 +72,19 @@ def test_idle_end_users_are_evicted_and_streaming_ones_kept(monkeypatch: pytest.
 def test_calls_of_distinct_tokens_fill_connections_and_free_them(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(pool, "CALLS_PER_CONNECTION", 4)
     monkeypatch.setattr(cells, "UNSHARDED_REFRESH_S", 3_600)
-    register = session_pb2.DESCRIPTOR.services_by_name["SessionService"].methods_by_name["RegisterDevice"]
-    pull = message_pb2.DESCRIPTOR.services_by_name["MessageService"].methods_by_name["PullMessages"]
     device = {"user_id": "bob", "device_id": "phone"}
 
     async def story() -> None:
         async with serving() as served:
             callers, share = Backend(served.address, None, 20.0), served.calls.in_flight
             users = [await callers.caller(f"a.b.{number}") for number in range(10)]
-            await users[0].call(register, session_pb2.RegisterDeviceRequest(**device))
+            await users[0].call(session_pb2.RegisterDeviceRequest(**device))
             await asyncio.gather(*callers.cells._tasks)  # the request for the map also takes a place
             rounds = []
             for _ in range(2):
                 await until(lambda: share.taken == 0)
                 request = message_pb2.PullMessagesRequest(**device, wait={"seconds": 50})
-                polls = [asyncio.create_task(user.call(pull, request)) for user in users]
+                polls = [asyncio.create_task(user.call(request)) for user in users]
                 await until(lambda: share.taken == len(users))
                 rounds.append(dict(share._held))
                 for poll in polls:
@@ -106,14 +104,13 @@ def test_proxy_accepts_the_largest_request_that_a_node_accepts() -> None:
         async with one_node() as served:
             callers = Backend(served.endpoints, None, 5.0)
             caller = await callers.caller("")
-            method = kv_pb2.DESCRIPTOR.services_by_name["KvService"].methods_by_name["BatchWrite"]
             request = kv_pb2.BatchWriteRequest()
             for key in (b"a", b"b", b"c", b"d"):
                 left = REQUEST_BYTES_MAX - request.ByteSize()
                 put = kv_pb2.PutOperation(key=key, value=bytes(min(VALUE_BYTES_MAX, left - 20)))
                 request.operations.append(kv_pb2.WriteOperation(put=put))
             assert REQUEST_BYTES_MAX - 20 < request.ByteSize() <= REQUEST_BYTES_MAX
-            answer = await caller.call(method, request)
+            answer = await caller.call(request)
             assert isinstance(answer, kv_pb2.BatchWriteResponse)
             assert not any(answer.existed)
             await callers.close()

@@ -18,7 +18,6 @@ from kvraft.api.limits import BATCH_CALL_MAX
 from kvraft.api.reasons import Reason
 from kvraft.client.errors import KvraftError
 from kvraft.gateway.grpc_frames import timeout_s
-from kvraft.gateway.unary import unary_methods
 from kvraft.internal.v1 import row_pb2
 from kvraft.machine.users.core import keys
 from kvraft.proxy.backend import Backend, Caller
@@ -28,7 +27,6 @@ from tests.faults.hostile import http2
 from tests.support.fakes.client_port import client_port
 from tests.unit.rpc.fake_node import FakeNode
 
-METHODS = {unary.request: unary.method for unary in unary_methods().values()}
 ALL = kv_pb2.RangeRequest()
 KEYED = kv_pb2.PutRequest(key=b"a", value=b"1", request_id={"idempotency_key": bytes(16)})
 ASKED = [
@@ -51,7 +49,7 @@ class Served(NamedTuple):
 
     async def ask(self, request: Message) -> Any:
         try:
-            return await self.caller.call(METHODS[type(request)], request)
+            return await self.caller.call(request)
         except KvraftError as error:
             return error.reason, error.applied, type(error), str(error)
 
@@ -177,6 +175,6 @@ def test_batched_calls_accept_the_maximum_grpc_timeout() -> None:
     async def story() -> None:
         async with serving() as served, asyncio.timeout(20):
             longest_s = timeout_s({b"grpc-timeout": b"99999999H"})
-            await asyncio.gather(*(served.caller.call(METHODS[type(ALL)], ALL, longest_s) for _ in range(3)))
+            await asyncio.gather(*(served.caller.call(ALL, longest_s) for _ in range(3)))
 
     asyncio.run(story())

@@ -21,8 +21,6 @@ from kvraft.proxy.cells import claimed_user
 from kvraft.v1 import auth_pb2, cell_pb2, cell_pb2_grpc, message_pb2, message_pb2_grpc
 from tests.cluster.support.harness import eventually
 
-GET_QUEUE = message_pb2.DESCRIPTOR.services_by_name["MessageService"].methods_by_name["GetQueue"]
-DELETE_ROLE = auth_pb2.DESCRIPTOR.services_by_name["AuthService"].methods_by_name["DeleteRole"]
 END_USER = jwt.encode({"sub": "bob"}, "k" * 32)
 
 
@@ -62,7 +60,7 @@ class RoutedBackend:
 
     async def cell_for(self, user_id: str) -> int:
         caller = await self.backend.caller(self.token)
-        response: Any = await caller.call(GET_QUEUE, message_pb2.GetQueueRequest(user_id=user_id))
+        response: Any = await caller.call(message_pb2.GetQueueRequest(user_id=user_id))
         return int(response.queue.device_id)
 
     async def routes_bob_to(self, cell_id: int) -> None:
@@ -159,8 +157,8 @@ def test_the_auth_writes_of_a_service_use_the_pipeline_of_cell_0(monkeypatch: py
     """Only there do they get a request ID, with which they are retried across a failover."""
     written = []
 
-    async def write(service: Service, method: Any, *_: Any) -> None:
-        written.append((method.name, list(service.failover.addresses)))
+    async def write(service: Service, _path: Any, request: Any, *_: Any) -> None:
+        written.append((type(request), list(service.failover.addresses)))
 
     monkeypatch.setattr(Service, "_write", write)
 
@@ -168,8 +166,8 @@ def test_the_auth_writes_of_a_service_use_the_pipeline_of_cell_0(monkeypatch: py
         async with serving() as site:
             await site.routes_bob_to(1)
             caller = await site.backend.caller("")
-            await caller.call(DELETE_ROLE, auth_pb2.DeleteRoleRequest(role="readers"), 1.0)
-            assert written == [("DeleteRole", [site.nodes[0].address])]
+            await caller.call(auth_pb2.DeleteRoleRequest(role="readers"), 1.0)
+            assert written == [(auth_pb2.DeleteRoleRequest, [site.nodes[0].address])]
 
     asyncio.run(story())
 

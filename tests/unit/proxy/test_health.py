@@ -28,14 +28,10 @@ from kvraft.proxy.changes import Changes
 from kvraft.proxy.pool import NodeChannel, headers_for
 from kvraft.proxy.problems import Problem
 from kvraft.proxy.routing import NodeRoute
-from kvraft.v1 import auth_pb2, cell_pb2, cluster_pb2, kv_pb2, media_pb2, message_pb2
+from kvraft.v1 import auth_pb2, backup_pb2, cell_pb2, cluster_pb2, kv_pb2, media_pb2, message_pb2
 from tests.support.fakes.skipping_loop import SkippingLoop
 
 HOME, OTHER = CELLS = [[f"127.0.0.1:{cell}{node}" for node in range(3)] for cell in (1, 2)]
-WHO_AM_I = auth_pb2.DESCRIPTOR.services_by_name["AuthService"].methods_by_name["WhoAmI"]
-SEND = message_pb2.DESCRIPTOR.services_by_name["MessageService"].methods_by_name["SendMessage"]
-STATUS = cluster_pb2.DESCRIPTOR.services_by_name["ClusterService"].methods_by_name["Status"]
-SERVER_STREAM = next(each for each in STATUS.containing_service.methods if each.server_streaming)
 
 
 class Site:
@@ -179,15 +175,15 @@ def test_a_check_outlives_callers_with_short_deadlines(run: Run) -> None:
 
 @pytest.mark.parametrize("timeout_s", [0.3, 2, 5])
 @pytest.mark.parametrize(
-    ("method", "message"),
-    [(WHO_AM_I, auth_pb2.WhoAmIRequest()), (SEND, message_pb2.SendMessageRequest(ephemeral=True))],
+    "message",
+    [auth_pb2.WhoAmIRequest(), message_pb2.SendMessageRequest(ephemeral=True)],
     ids=["any cell", "leader"],
 )
-def test_no_call_outlasts_its_timeout(run: Run, method: Any, message: Any, timeout_s: float) -> None:
+def test_no_call_outlasts_its_timeout(run: Run, message: Any, timeout_s: float) -> None:
     async def story(site: Site) -> None:
         site.pause(*HOME, *OTHER)
         with pytest.raises(KvraftError) as failure:
-            await asyncio.wait_for(site.caller.call(method, message, timeout_s), timeout_s)
+            await asyncio.wait_for(site.caller.call(message, timeout_s), timeout_s)
         assert failure.value.applied == "no"
 
     run(story, 2)
@@ -259,7 +255,7 @@ def test_a_streamed_response_that_has_begun_may_outlast_its_timeout(
         return await asyncio.sleep(4, next(responses))
 
     async def story(site: Site) -> None:
-        assert [each async for each in site.caller.stream(SERVER_STREAM, Mock())] == parts
+        assert [each async for each in site.caller.stream(backup_pb2.BackupRequest())] == parts
 
     monkeypatch.setattr(NodeChannel, "_stream", Mock(return_value=Mock(read=read)))
     run(story)
@@ -268,7 +264,7 @@ def test_a_streamed_response_that_has_begun_may_outlast_its_timeout(
 def test_the_status_of_a_follower_is_returned_in_time_if_the_leader_hangs(run: Run) -> None:
     async def story(site: Site) -> None:
         site.pause(HOME[1])
-        await asyncio.wait_for(site.caller.call(STATUS, cluster_pb2.StatusRequest(), 0.5), 0.5)
+        await asyncio.wait_for(site.caller.call(cluster_pb2.StatusRequest(), 0.5), 0.5)
 
     run(story)
 
@@ -404,7 +400,7 @@ def test_probes_and_streamed_responses_fail_at_once_if_all_nodes_are_dead(run: R
                 await asyncio.wait_for(site.shared.readiness.check(), 0.01)
             await asyncio.sleep(pause_s)
             with pytest.raises(Unavailable):
-                await asyncio.wait_for(anext(site.caller.stream(SERVER_STREAM, Mock())), 0.01)
+                await asyncio.wait_for(anext(site.caller.stream(backup_pb2.BackupRequest())), 0.01)
         site.dead.remove(CELLS[cells - 1][2])
         await site.shared.readiness.check()
 

@@ -19,7 +19,6 @@ from kvraft.v1 import message_pb2
 from tests.support.fakes.skipping_loop import SkippingLoop
 
 HUNG, HEALTHY = "127.0.0.1:1", "127.0.0.1:2"
-PULL = message_pb2.DESCRIPTOR.services_by_name["MessageService"].methods_by_name["PullMessages"]
 
 
 @pytest.fixture(autouse=True)
@@ -75,7 +74,7 @@ def test_only_workers_keep_a_relay_to_a_reachable_leader(runner: asyncio.Runner,
 def test_a_long_poll_leaves_a_hung_node_within_3_seconds(runner: asyncio.Runner) -> None:
     async def story() -> None:
         caller = Caller(Nodes(f"{HUNG},{HEALTHY}", None, 5), headers_for(""), Policy().allowance())
-        await caller.call(PULL, message_pb2.PullMessagesRequest(wait={"seconds": 60}))
+        await caller.call(message_pb2.PullMessagesRequest(wait={"seconds": 60}))
 
     runner.run(story())
     assert runner.get_loop().time() < 3.1
