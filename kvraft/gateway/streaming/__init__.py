@@ -3,6 +3,5 @@
 sse              SSE streams of key changes, messages and presence
 sockets          message delivery, acknowledgement and presence over WebSocket
 reader_sessions  sessions for devices that read over SSE
-reader_leases    the same on a lease for each reader, if the leader cannot be reached
 presence         presence subscriptions that fail over
 """

@@ -12,13 +12,10 @@ from collections.abc import AsyncGenerator
 from contextlib import aclosing
 from typing import Protocol
 
-from kvraft.api.reasons import Reason
 from kvraft.client.errors import PermissionDenied
 from kvraft.gateway.multiplexing.handle import Handle
 from kvraft.gateway.multiplexing.multiplexer import Multiplexer
-from kvraft.gateway.streaming import reader_leases
 from kvraft.proxy.backend import Caller
-from kvraft.proxy.problems import as_node
 from kvraft.v1 import message_pb2
 from kvraft.v1.device_pb2 import ConnectDeviceResponse
 from kvraft.v1.gateway_pb2 import MultiplexRequest
@@ -26,8 +23,6 @@ from kvraft.v1.gateway_pb2 import MultiplexRequest
 PROBE_INTERVAL_S = 2.0
 """Interval of comments on such a stream. Over HTTP/1.1, only a write detects that the reader has left."""
 _RETRY_S = (2.0, 8.0)
-_NEEDS_OWN_LEASE = (Reason.SHARD_MOVED, Reason.NO_LEADER)
-"""These include leaders that this gateway can reach only through other nodes."""
 _START_S = 1.0
 """How long a stream waits for its session before it begins without one."""
 
@@ -126,17 +121,6 @@ async def _keep_session(
         if isinstance(reader.error, PermissionDenied):
             report(reader.error)
             return
-        if as_node(reader.error).reason in _NEEDS_OWN_LEASE:
-            break
         report(None)
         await asyncio.sleep(delay_s * random.uniform(0.5, 1.5))
         delay_s = min(2 * delay_s, _RETRY_S[1])
-    session = reader_leases.ReaderSession(call.caller, request.user_id, request.device_id)
-    try:
-        await session.start()
-        report(None)
-        await asyncio.Event().wait()
-    except PermissionDenied as error:
-        report(error)
-    finally:
-        await session.close()
