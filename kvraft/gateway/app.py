@@ -11,7 +11,6 @@ from dataclasses import replace
 
 import structlog
 from starlette.requests import ClientDisconnect
-from starlette.responses import Response
 from starlette.types import Receive, Scope, Send
 from starlette.websockets import WebSocket
 
@@ -27,6 +26,7 @@ from kvraft.gateway.hook.authorizer import Authorizer
 from kvraft.gateway.identity import origin_refusal
 from kvraft.gateway.memory_limit import MemoryLimit
 from kvraft.gateway.open_streams import OpenStreams
+from kvraft.gateway.refusals import problem_response
 from kvraft.gateway.rest import Rest, let_in
 from kvraft.gateway.settings import GatewaySettings
 from kvraft.gateway.streaming import sockets
@@ -35,7 +35,7 @@ from kvraft.proxy.auth_check import AuthCheck
 from kvraft.proxy.backend import Backend
 from kvraft.proxy.budget import Budget
 from kvraft.proxy.policy import read_policy
-from kvraft.proxy.problems import TYPE, Problem, stopping
+from kvraft.proxy.problems import Problem, stopping
 from kvraft.proxy.web import STOP_GRACE_S, links_of
 from kvraft.transport.limits import HEADERS_MAX, TOO_MANY_HEADERS
 
@@ -133,8 +133,7 @@ class Gateway:
     async def _serve_socket(self, scope: Scope, receive: Receive, send: Send) -> None:
         refusal = _handshake_refusal(scope, self._settings.origins) or self._shared.memory_refusal()
         if refusal is not None:
-            response = Response(refusal.body, refusal.status, refusal.headers, TYPE)
-            await WebSocket(scope, receive, send).send_denial_response(response)
+            await WebSocket(scope, receive, send).send_denial_response(problem_response(refusal))
         elif scope["path"] == endpoints.SOCKET_PATH:
             await endpoints.serve_socket(self._devices, scope, receive, send)
         else:
@@ -210,7 +209,7 @@ async def _refuse_headers(scope: Scope, receive: Receive, send: Send, *, is_call
     if is_call:
         await relay.refuse_unread(send, problem)
     else:
-        await Response(problem.body, problem.status, problem.headers, TYPE)(scope, receive, send)
+        await problem_response(problem)(scope, receive, send)
 
 
 def _handshake_refusal(scope: Scope, origins: Collection[str]) -> Problem | None:

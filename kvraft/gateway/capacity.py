@@ -8,14 +8,14 @@ from collections.abc import Callable, Sequence
 from contextlib import suppress
 
 import structlog
-from starlette.responses import Response
 from starlette.types import ASGIApp, Receive, Scope, Send
 from starlette.websockets import WebSocket
 
 from kvraft.gateway.grpc_frames import is_grpc
+from kvraft.gateway.refusals import problem_response
 from kvraft.gateway.relay import refuse_unread
 from kvraft.gateway.rest import let_in
-from kvraft.proxy.problems import TYPE, Overloaded
+from kvraft.proxy.problems import Overloaded
 
 _PROBES = ("/livez", "/readyz", "/grpc.health.v1.Health/Check")
 _RETRY_MS = (2_000, 10_000)
@@ -45,7 +45,7 @@ class WhenFull:
             )
         self._on_refusal()
         refusal = Overloaded(random.randint(*_RETRY_MS))
-        response = Response(refusal.body, refusal.status, refusal.headers, TYPE)
+        response = problem_response(refusal)
         if scope["type"] == "websocket":
             await WebSocket(scope, receive, send).send_denial_response(response)
         elif is_grpc(scope, dict(scope["headers"])):

@@ -12,7 +12,7 @@ from starlette.requests import Request
 from starlette.responses import Response
 
 from kvraft.gateway.conditions import is_not_modified
-from kvraft.proxy.problems import Problem
+from kvraft.proxy.problems import method_not_allowed
 
 PATH = "/v1/chat.js"
 FILE = Path(__file__).with_name("static") / "chat.js"
@@ -28,8 +28,7 @@ _ACCEPTS_GZIP = re.compile(r"(^|,)\s*gzip\s*(;\s*q=(1|0\.\d*[1-9])[\d.]*\s*)?(,|
 def respond(request: Request) -> Response:
     """Returns the module, compressed if the client accepts that. Raises Problem."""
     if request.method not in ("GET", "HEAD"):
-        detail = f"method not allowed; {PATH} supports GET"
-        raise Problem(405, "METHOD_NOT_ALLOWED", detail, headers={"Allow": "GET"})
+        raise method_not_allowed(PATH, "GET")
     is_compressed = _ACCEPTS_GZIP.search(request.headers.get("accept-encoding", "")) is not None
     body, etag = _representation(is_compressed=is_compressed)
     headers = {**_HEADERS, "ETag": etag}

@@ -22,6 +22,7 @@ from kvraft.client.errors import DeadlineExceeded, KvraftError
 from kvraft.client.wire.endpoint import answer
 from kvraft.client.wire.status import error_of_attempt
 from kvraft.gateway import conditions, media_headers
+from kvraft.gateway.open_streams import until_disconnected
 from kvraft.proxy.backend import Caller, method_of
 from kvraft.proxy.parsing import invalid
 from kvraft.proxy.routing import attempts_on
@@ -118,7 +119,7 @@ class _Body:
 
     async def __call__(self, _scope: Scope, receive: Receive, send: Send) -> None:
         async with aclosing(self._chunks):
-            tasks = asyncio.create_task(self._send(send)), asyncio.create_task(_disconnected(receive))
+            tasks = asyncio.create_task(self._send(send)), asyncio.create_task(until_disconnected(receive))
             try:
                 done, _ = await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED)
             finally:
@@ -142,8 +143,3 @@ class _Body:
             _log.warning("media download cut off", reason=getattr(error.reason, "name", error.reason))
         except OSError:
             pass  # the client has gone or stalled
-
-
-async def _disconnected(receive: Receive) -> None:
-    while (await receive())["type"] != "http.disconnect":
-        pass

@@ -8,11 +8,19 @@ from collections import Counter
 from collections.abc import Iterator
 from contextlib import contextmanager
 
+from starlette.types import Receive
+
 from kvraft.process.heap import Heap
 
 COLLECT_AFTER_STREAMS = 1_000
 COLLECT_DELAY_S = 10.0
 _POLL_S = 0.02
+
+
+async def until_disconnected(receive: Receive) -> None:
+    """Discards the rest of a request, and returns when its caller has gone."""
+    while (await receive())["type"] != "http.disconnect":
+        pass
 
 
 class OpenStreams:

@@ -19,9 +19,14 @@ from kvraft.gateway.routes import Router
 from kvraft.gateway.slots import Slots, kind_of
 from kvraft.gateway.streaming.sse import EVENTS
 from kvraft.proxy.parsing import TRIVIAL_BYTES_MAX
-from kvraft.proxy.problems import TYPE, Overloaded, as_node
+from kvraft.proxy.problems import TYPE, Overloaded, Problem, as_node
 
 _EVENTS = EVENTS.encode()
+
+
+def problem_response(problem: Problem) -> Response:
+    """Returns the HTTP response that reports a problem."""
+    return Response(problem.body, problem.status, problem.headers, TYPE)
 
 
 async def refuse_early(
@@ -74,8 +79,7 @@ async def refuse_grpc(send: Send, retry_after_ms: int) -> None:
 
 @cache
 def _response(retry_after_ms: int) -> Response:
-    refusal = Overloaded(retry_after_ms)
-    return Response(refusal.body, refusal.status, refusal.headers, TYPE)
+    return problem_response(Overloaded(retry_after_ms))
 
 
 @cache

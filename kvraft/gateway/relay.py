@@ -41,6 +41,7 @@ from kvraft.gateway.grpc_frames import (
 )
 from kvraft.gateway.hook import streams
 from kvraft.gateway.metrics import METHOD
+from kvraft.gateway.open_streams import until_disconnected
 from kvraft.gateway.slots import Slot
 from kvraft.proxy.admission import Kind
 from kvraft.proxy.backend import Caller
@@ -253,8 +254,7 @@ class _Relay:
                 await self._forward(message)
                 del message  # an idle stream must not keep it
             await self._call.done_writing()
-            while (await self._receive())["type"] != "http.disconnect":
-                pass
+            await until_disconnected(self._receive)
         except (grpc.aio.AioRpcError, grpc.aio.InternalError, asyncio.InvalidStateError):
             return  # the call has ended; the other direction reports its status
         except (ClientDisconnect, OSError):

@@ -44,7 +44,7 @@ from kvraft.gateway.unary import unary_methods
 from kvraft.proxy.backend import Caller
 from kvraft.proxy.budget import Upload
 from kvraft.proxy.parsing import invalid
-from kvraft.proxy.problems import TYPE, Overloaded, Problem, problem_of, stopping
+from kvraft.proxy.problems import Overloaded, Problem, method_not_allowed, problem_of, stopping
 from kvraft.proxy.web import is_foreign
 from kvraft.v1 import kv_pb2, media_pb2, message_pb2, session_pb2
 
@@ -150,12 +150,7 @@ class Rest:
         if path in names_of_rpcs() and verb == "POST":
             raise Problem(415, "UNIMPLEMENTED", _PROTOCOLS)
         if allowed := "POST" if path in names_of_rpcs() else ", ".join(found):
-            raise Problem(
-                405,
-                "METHOD_NOT_ALLOWED",
-                f"method not allowed; {path} supports {allowed}",
-                headers={"Allow": allowed},
-            )
+            raise method_not_allowed(path, allowed)
         raise Problem(
             404, "NOT_FOUND", f"no route matches {path}; see /openapi.json for the available routes"
         )
@@ -184,7 +179,7 @@ def _not_upgraded(path: str, http_version: str) -> Problem:
 def _refusal(request: Request, problem: Problem) -> Response:
     if isinstance(problem, Overloaded) and sse.EVENTS in request.headers.get("accept", ""):
         return sse.postponed(problem)
-    return Response(problem.body, problem.status, problem.headers, TYPE)
+    return refusals.problem_response(problem)
 
 
 async def _once(call: GatewayCall, route: Route, asked: Message, request: Request) -> Response:

@@ -30,11 +30,12 @@ from kvraft.gateway import media_download
 from kvraft.gateway.calls import Shared, token_of
 from kvraft.gateway.identity import is_trusted_origin, subject_of
 from kvraft.gateway.metrics import METHOD
+from kvraft.gateway.refusals import problem_response
 from kvraft.gateway.slots import Slot
 from kvraft.gateway.streaming.sse import EVENTS
 from kvraft.proxy.admission import Kind
 from kvraft.proxy.parsing import invalid
-from kvraft.proxy.problems import TYPE, Problem, problem_of
+from kvraft.proxy.problems import Problem, method_not_allowed, problem_of
 from kvraft.v1 import auth_pb2
 
 PATH = "/v1/tickets"
@@ -66,18 +67,12 @@ class Tickets:
             elif b"&ticket=" in b"&" + scope["query_string"]:
                 self._redeem(Request(scope))
         except Exception as error:  # noqa: BLE001 - `problem_of` hides and logs unexpected errors
-            app = _refusal(problem_of(error))
+            app = problem_response(problem_of(error))
         await app(scope, receive, send)
 
     async def _respond(self, request: Request) -> Response:
         if request.method not in ("POST", "DELETE"):
-            allowed = "POST, DELETE"
-            raise Problem(
-                405,
-                "METHOD_NOT_ALLOWED",
-                f"method not allowed; {PATH} supports {allowed}",
-                headers={"Allow": allowed},
-            )
+            raise method_not_allowed(PATH, "POST, DELETE")
         self._check_origin(request)
         path = request.query_params.get("path", "")
         if path and not _COOKIE_PATH.fullmatch(path):
@@ -134,10 +129,6 @@ class Tickets:
         if not is_trusted_origin(request.headers, self._origins):
             detail = "this origin may not use tickets: name it with --allow-origin (`*` is not sufficient)"
             raise Problem(403, "FORBIDDEN", detail)
-
-
-def _refusal(problem: Problem) -> Response:
-    return Response(problem.body, problem.status, problem.headers, TYPE)
 
 
 def _missing(detail: str) -> Unauthenticated:

@@ -229,6 +229,12 @@ def as_node(error: Exception, *, in_flight: bool = False) -> RequestError:
     )
 
 
+def method_not_allowed(path: str, allowed: str) -> Problem:
+    """Returns the error for an HTTP method that a path does not support. `allowed` lists the others."""
+    detail = f"method not allowed; {path} supports {allowed}"
+    return Problem(405, "METHOD_NOT_ALLOWED", detail, headers={"Allow": allowed})
+
+
 def stopping() -> Problem:
     """Returns the error of a gateway that is shutting down."""
     return Problem(

@@ -28,7 +28,7 @@ from kvraft.client.wire.attempts import is_retried
 from kvraft.client.wire.method import serialize
 from kvraft.client.wire.pacing import pause_s
 from kvraft.client.wire.status import error_of_attempt
-from kvraft.gateway.open_streams import OpenStreams
+from kvraft.gateway.open_streams import OpenStreams, until_disconnected
 from kvraft.gateway.streaming.presence import updates
 from kvraft.gateway.transcoding import json_of
 from kvraft.proxy.backend import Caller, method_of
@@ -95,7 +95,7 @@ class Events:
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
         """Sends them."""
-        gone = asyncio.create_task(_leave(receive))
+        gone = asyncio.create_task(until_disconnected(receive))
         with self._streams.open("events") as end:
             try:
                 await send({"type": "http.response.start", "status": 200, "headers": _HEADERS})
@@ -127,12 +127,6 @@ class Events:
             return _event(problem_of(error).body, kind="problem")
         finally:
             self._coming = asyncio.ensure_future(anext(self._events))
-
-
-async def _leave(receive: Receive) -> None:
-    """Waits until the caller has gone."""
-    while (await receive())["type"] != "http.disconnect":
-        pass
 
 
 async def _send_chunk(send: Send, text: bytes) -> None:
