@@ -45,6 +45,7 @@ from kvraft.machine.users.core import calendar_time, keys
 from kvraft.media.threads import DaemonThreads
 from kvraft.node.node import Node
 from kvraft.process.directories import share_disk
+from kvraft.process.tasks import cancel_and_wait
 from kvraft.raft.types import Entry, Index, Term
 from kvraft.rpc.cluster.backups import encoded_parts
 from kvraft.storage.data_directory import FORMAT_VERSION
@@ -221,10 +222,8 @@ class Archiver:
                         break
                     await asyncio.sleep(min(_LOOK_S, due_s - now_s))
         finally:
-            if (basing := self._basing) is not None:
-                self._basing = None
-                basing.cancel()
-                await asyncio.gather(basing, return_exceptions=True)
+            basing, self._basing = self._basing, None
+            await cancel_and_wait(basing)
 
     async def _attempt(self) -> None:
         async with self._cycling:

@@ -53,6 +53,7 @@ from kvraft.node.protocols import levels
 from kvraft.node.serving import Serving
 from kvraft.process import inheritance
 from kvraft.process.directories import share_disk
+from kvraft.process.tasks import cancel_and_wait
 from kvraft.rpc.cluster.backups import encoded_parts
 from kvraft.storage.data_directory import BACKUP_SCRATCH
 from kvraft.storage.errors import StorageError
@@ -413,8 +414,7 @@ class ScheduledBackups:
         try:
             yield
         finally:
-            keeping.cancel()
-            await asyncio.wait((keeping,))
+            await cancel_and_wait(keeping)
 
     async def _write(self, command: command_pb2.Command) -> None:
         await self._node.write(command.SerializeToString(), grows_state=False)

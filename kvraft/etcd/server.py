@@ -26,6 +26,7 @@ from kvraft.etcd.txn import txn
 from kvraft.etcd.unsupported import Unsupported
 from kvraft.etcd.v3 import election_pb2, lock_pb2, rpc_pb2
 from kvraft.process import signals
+from kvraft.process.tasks import until_set
 from kvraft.proxy.auth_check import AuthCheck
 from kvraft.proxy.backend import Backend, auth_disabled
 from kvraft.tls.credentials import PortCredentials
@@ -105,9 +106,7 @@ class EtcdServer:
         async with self.serving(address, credentials), auth_check.running():
             _log.info("serving the etcd API", address=address)
             while not stopping.is_set():
-                with suppress(TimeoutError):
-                    async with asyncio.timeout(POLL_INTERVAL_S):
-                        await stopping.wait()
+                await until_set(stopping, POLL_INTERVAL_S)
                 if credentials is not None:
                     renew("callers", credentials)
 

@@ -20,6 +20,7 @@ from kvraft.client.wire.endpoint import answer, failed
 from kvraft.client.wire.status import error_of_attempt
 from kvraft.gateway import media_headers, transcoding
 from kvraft.gateway.relay import Call, accepts_upload
+from kvraft.process.tasks import cancel_and_wait
 from kvraft.proxy.backend import Caller, method_of
 from kvraft.proxy.parsing import invalid
 from kvraft.proxy.routing import attempts_on
@@ -129,8 +130,7 @@ async def _transfer(
     try:
         return await _result(call)
     finally:
-        sending.cancel()
-        await asyncio.gather(sending, return_exceptions=True)
+        await cancel_and_wait(sending)
 
 
 async def _send(call: Call, request: Request, first: media_pb2.UploadMediaRequest) -> None:

@@ -29,6 +29,7 @@ from kvraft.gateway import worker_metrics
 from kvraft.gateway.settings import GatewaySettings
 from kvraft.process import exit_codes, reload_socket, signals
 from kvraft.process.supervisor import Supervisor
+from kvraft.process.tasks import until_set
 from kvraft.proxy.web import STOP_GRACE_S
 
 RESTART_S = 1.0
@@ -194,9 +195,7 @@ class _Parent:
                     self._listening.pop(index).close()
                 due_s = clock() + MISCONFIGURED_RESTART_S
             is_first = False
-            with suppress(TimeoutError):
-                async with asyncio.timeout_at(due_s):
-                    await self._stopped.wait()
+            await until_set(self._stopped, due_s - clock())
 
     async def _run_worker(self, index: int, stack: ExitStack) -> int | None:
         """Returns its exit code, or None if it could not be started."""

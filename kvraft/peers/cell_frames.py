@@ -9,6 +9,7 @@ from typing import Any
 from kvraft.internal.v1.cell_peer_pb2 import CellEnvelope, CellReply, Frame
 from kvraft.node.cells.frames import LATE_S, Frames, Stream
 from kvraft.peers.streams import ACCEPTED, FrameQueue, read_each
+from kvraft.process.tasks import cancel_and_wait
 
 
 async def call(
@@ -60,6 +61,4 @@ async def _run(stream: Stream, incoming: AsyncIterable[Frame], *others: Coroutin
             task.result()
     finally:
         stream.close()
-        for task in tasks:
-            task.cancel()
-        await asyncio.gather(*tasks, return_exceptions=True)
+        await cancel_and_wait(*tasks)

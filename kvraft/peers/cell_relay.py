@@ -17,6 +17,7 @@ from kvraft.node.cells import answers
 from kvraft.node.cells.tunnel import Tunnel, Write
 from kvraft.node.serving import Serving
 from kvraft.peers.cell_links import CellLinks
+from kvraft.process.tasks import cancel_and_wait
 
 T = TypeVar("T")
 CHECK_S = 0.25
@@ -56,8 +57,7 @@ class Relay:
                 with suppress(RequestError):  # the caller notices a missing status
                     await self._while_leader(address, _copy_responses(tunnel, write))
             finally:
-                requests.cancel()
-                await asyncio.gather(requests, return_exceptions=True)
+                await cancel_and_wait(requests)
 
     async def _while_leader(self, address: str, call: Coroutine[Any, Any, T]) -> T:
         """Gives up on a node that no longer leads, because it may hang. Raises RequestError."""

@@ -17,7 +17,7 @@ Modules:
     children          modules that run in a child process
     inheritance       the caller's environment and descriptors, for the user's commands
     shortages         a lack of memory or threads
-    tasks             concurrent calls that end together
+    tasks             waits for asyncio tasks and events, and ends tasks
     supervisor        systemd notifications
     reload_socket     the result of `systemctl reload`
     exit_codes        process exit codes

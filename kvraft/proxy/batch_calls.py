@@ -20,6 +20,7 @@ from kvraft.client.wire import tracing
 from kvraft.client.wire.endpoint import Endpoint, answer, failed
 from kvraft.client.wire.method import Method, ResponseT
 from kvraft.client.wire.status import CODES, error_of_attempt, never_arrived
+from kvraft.process.tasks import cancel_and_wait
 from kvraft.v1 import pipeline_pb2
 from kvraft.wire.status import DETAILS_TRAILER
 
@@ -67,9 +68,7 @@ class BatchCalls:
         if self._timer is not None:
             self._timer.cancel()
         _fail(self._waiting, _lost())
-        for task in self._in_flight:
-            task.cancel()
-        await asyncio.gather(*self._in_flight, return_exceptions=True)
+        await cancel_and_wait(*self._in_flight)
 
     def _start_timer(self) -> asyncio.TimerHandle:
         self._timer = asyncio.get_running_loop().call_later(LINGER_S, self._flush)

@@ -24,6 +24,7 @@ from kvraft.client.kv.watch import EventKind, Watch
 from kvraft.client.results import KeyValue
 from kvraft.client.wire.failover import Failover
 from kvraft.client.wire.method import Method
+from kvraft.process.tasks import cancel_and_wait
 from kvraft.v1 import common_pb2, kv_pb2
 
 BYTES_MAX = 256 << 20
@@ -94,9 +95,7 @@ class _Copy:
             self._task = asyncio.create_task(self._keep())
 
     async def close(self) -> None:
-        if self._task is not None:
-            self._task.cancel()
-            await asyncio.wait((self._task,))
+        await cancel_and_wait(self._task)
 
     async def _keep(self) -> None:
         """Maintains the copy while its watch lasts. The next read after `RETRY_S` rebuilds it."""

@@ -18,6 +18,7 @@ from grpc_health.v1.health_pb2 import HealthCheckResponse
 from kvraft.client.wire.endpoint import answer
 from kvraft.client.wire.failover import Failover
 from kvraft.client.wire.status import cause_of_connect_failure
+from kvraft.process.tasks import cancel_and_wait
 from kvraft.proxy.pool import Pool, headers_for
 
 BUSY_S = 2.5
@@ -227,5 +228,4 @@ class HealthMonitor:
     async def close(self) -> None:
         """Cancels the checks in progress."""
         self._is_closed = True
-        if tasks := [task for task in (self._repeating, *self._checks.values()) if task and task.cancel()]:
-            await asyncio.wait(tasks)
+        await cancel_and_wait(self._repeating, *self._checks.values())

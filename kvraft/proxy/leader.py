@@ -16,6 +16,7 @@ from kvraft.api.reasons import Reason
 from kvraft.client.errors import KvraftError, Unavailable
 from kvraft.client.wire.leader import RECHECK_S, LeaderTracker, is_rejection
 from kvraft.client.wire.token import Headers
+from kvraft.process.tasks import cancel_and_wait
 from kvraft.proxy.pool import Pool, PooledFailover
 
 LEADER_S = 1.0
@@ -135,5 +136,4 @@ class LeaderCache:
 
     async def close(self) -> None:
         """Cancels the lookups."""
-        if tasks := [task for task in (self._watching, self._lookup) if task and task.cancel()]:
-            await asyncio.wait(tasks)
+        await cancel_and_wait(self._watching, self._lookup)

@@ -22,6 +22,7 @@ from kvraft.client.wire.failover import Failover
 from kvraft.client.wire.pacing import Pacing
 from kvraft.client.wire.stalls import monitored
 from kvraft.client.wire.token import Headers
+from kvraft.process.tasks import cancel_and_wait
 from kvraft.proxy.health import INTERVAL_S_MIN, HealthMonitor
 from kvraft.proxy.leader import LeaderCache, Target
 from kvraft.proxy.pool import Pool, PooledFailover, headers_for, new_client_id
@@ -103,9 +104,7 @@ class Nodes:
 
     async def close(self) -> None:
         """Closes all connections."""
-        if self._following is not None:
-            self._following.cancel()
-            await asyncio.wait((self._following,))
+        await cancel_and_wait(self._following)
         await self.health.close()
         await self.leader.close()
         await self.streams.close()

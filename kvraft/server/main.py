@@ -39,6 +39,7 @@ from kvraft.process.descriptors import disable_core_dumps
 from kvraft.process.heap import Heap, collect_rarely
 from kvraft.process.logs import set_log_level
 from kvraft.process.supervisor import Supervisor
+from kvraft.process.tasks import until_set
 from kvraft.raft.ready import RoleChange
 from kvraft.raft.types import NodeId
 from kvraft.rpc.auth.auth_alarms import AuthAlarms
@@ -639,11 +640,3 @@ class _Server:
 def _needs_successor(replica: Replica) -> bool:
     """Returns whether this node leads, and another could. A leader that is being removed is no voter."""
     return replica.leads and any(voter != replica.node_id for voter in replica.raft.configuration.voters)
-
-
-async def until_set(event: asyncio.Event, seconds: float) -> None:
-    """Waits for an event, with a timeout. Python 3.11's `asyncio.wait_for` swallows a cancellation that
-    coincides with the event, so that awaiting the canceled task would hang."""
-    with contextlib.suppress(TimeoutError):
-        async with asyncio.timeout(seconds):
-            await event.wait()

@@ -17,6 +17,7 @@ from kvraft.gateway.multiplexing.cell_stream import CellStream
 from kvraft.gateway.multiplexing.handle import METHOD, Handle, PendingCall
 from kvraft.gateway.open_streams import OpenStreams
 from kvraft.gateway.slots import Slots
+from kvraft.process.tasks import cancel_and_wait
 from kvraft.proxy.backend import Backend
 from kvraft.proxy.pool import headers_for
 from kvraft.proxy.problems import Overloaded
@@ -179,10 +180,7 @@ class Multiplexer:
         """Ends the streams."""
         if self._timer is not None:
             self._timer.cancel()
-        tasks = [task for task in (self._relocation, *(cell.task for cell in self._cells.values())) if task]
-        for task in tasks:
-            task.cancel()
-        await asyncio.gather(*tasks, return_exceptions=True)
+        await cancel_and_wait(self._relocation, *(cell.task for cell in self._cells.values()))
 
 
 def _timeout_of(call: PendingCall) -> RequestError:

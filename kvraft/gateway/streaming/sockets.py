@@ -31,6 +31,7 @@ from kvraft.gateway.relay import Call, reached
 from kvraft.gateway.slots import Slot, Slots
 from kvraft.gateway.streaming import presence
 from kvraft.gateway.transcoding import json_of
+from kvraft.process.tasks import cancel_and_wait
 from kvraft.proxy.admission import Kind
 from kvraft.proxy.backend import Backend, Caller, method_of
 from kvraft.proxy.parsing import invalid
@@ -144,9 +145,7 @@ class _Receiver:
                     task.result()
         finally:
             call.cancel()
-            for task in tasks:
-                task.cancel()
-            await asyncio.gather(*tasks, return_exceptions=True)
+            await cancel_and_wait(*tasks)
         raise stopping() if end.done() else Problem(503, "CONNECTION_LOST", "the leader changed; reconnect")
 
     async def _forward_requests(self, call: Call, text: str | None) -> None:
@@ -207,10 +206,8 @@ class _Presence:
 
     async def stop(self) -> None:
         """Ends the subscription, if there is one."""
-        if self._task is not None:
-            self._task.cancel()
-            await asyncio.gather(self._task, return_exceptions=True)
-            self._task = None
+        await cancel_and_wait(self._task)
+        self._task = None
 
     async def _restart(self) -> None:
         await self.stop()

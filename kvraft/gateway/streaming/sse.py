@@ -31,6 +31,7 @@ from kvraft.client.wire.status import error_of_attempt
 from kvraft.gateway.open_streams import OpenStreams, until_disconnected
 from kvraft.gateway.streaming.presence import updates
 from kvraft.gateway.transcoding import json_of
+from kvraft.process.tasks import cancel_and_wait
 from kvraft.proxy.backend import Caller, method_of
 from kvraft.proxy.changes import Changes
 from kvraft.proxy.parsing import invalid
@@ -113,8 +114,7 @@ class Events:
 
     async def _end(self) -> None:
         """Closes the source of the events."""
-        self._coming.cancel()
-        await asyncio.gather(self._coming, return_exceptions=True)
+        await cancel_and_wait(self._coming)
         await self._events.aclose()
 
     def _next(self) -> bytes:

@@ -52,6 +52,7 @@ from kvraft.node.protocols import levels
 from kvraft.node.reads.read_turns import ReadTurns
 from kvraft.node.writes.proposals import size_refusal
 from kvraft.node.writes.waiter import OnAnswer, Requester, timeout_ms_of
+from kvraft.process.tasks import until_set
 from kvraft.raft.configuration import Configuration
 from kvraft.storage.errors import DamagedStateError, StorageError
 from kvraft.storage.interfaces import StateReader, StateView
@@ -433,9 +434,7 @@ class Cells:
         return self._node.time_ms()
 
     async def wait(self, seconds: float) -> None:
-        with suppress(TimeoutError):
-            async with asyncio.timeout(seconds):
-                await self._changed.wait()
+        await until_set(self._changed, seconds)
 
     @property
     def changes(self) -> asyncio.Event:

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable, Coroutine
-from contextlib import suppress
 from functools import partial
 from typing import Any, Protocol
 
@@ -17,6 +16,7 @@ from kvraft.node.cells.cells import Cells
 from kvraft.node.cells.courier import Courier
 from kvraft.node.cells.local_node import LocalNode
 from kvraft.node.protocols import levels
+from kvraft.process.tasks import until_set
 from kvraft.storage.errors import DamagedStateError
 
 CHECK_S = 0.25
@@ -162,6 +162,4 @@ async def _repeat(
         if interval_s is not None:
             await asyncio.sleep(interval_s)
             continue
-        with suppress(TimeoutError):
-            async with asyncio.timeout(IDLE_S):
-                await changed.wait()
+        await until_set(changed, IDLE_S)

@@ -1,4 +1,4 @@
-"""How a node waits while it serves, and that it can be stopped at any moment."""
+"""A wait for an event can be canceled at any moment."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ import asyncio
 
 import pytest
 
-from kvraft.server.main import until_set
+from kvraft.process.tasks import until_set
 
 
 def test_a_cancellation_that_comes_with_the_event_is_not_lost() -> None:
