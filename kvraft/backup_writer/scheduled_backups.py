@@ -18,7 +18,6 @@ import contextlib
 import shlex
 import subprocess
 from collections.abc import AsyncIterator, Mapping
-from dataclasses import dataclass
 from datetime import datetime, timedelta
 from io import BufferedReader
 from pathlib import Path
@@ -34,7 +33,6 @@ from kvraft.backup.directory import BackupDirectory, is_foreign
 from kvraft.backup.erasures import ErasureList
 from kvraft.backup.errors import BackupError
 from kvraft.backup.parts import Backup
-from kvraft.backup.retention import Retention
 from kvraft.backup.schedule import AT_WORK, DONE, LOADED
 from kvraft.backup_writer import backup_files, blocking, restore_tests
 from kvraft.backup_writer.location import LocationError
@@ -71,60 +69,29 @@ LEADER_LOOKS = 3
 _BACKUP, _TEST = "a scheduled backup", "the restore test of a backup"
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class BackupSettings:
-    """A node's settings for scheduled backups."""
-
-    directory: Path
-    interval: timedelta
-    retention: Retention
-    key_file: Path | None
-    """Is read for each backup."""
-    command: str
-    """Is run with the path of each new file behind it, and of the list of erased users when that has changed;
-    empty: nothing is."""
-    scratch: Path
-    """Where a backup is loaded once a week to see that it can be, if there is room."""
-    cell: int = 0
-    partial_command: str = ""
-    """Is run with the path of each partial backup."""
-
-    @classmethod
-    def of(cls, config: ServerConfig) -> BackupSettings:
-        """Returns the settings of a configuration that has a backup directory."""
-        assert config.backup_directory is not None
-        return cls(
-            directory=config.backup_directory,
-            interval=timedelta(milliseconds=config.backup_interval_ms),
-            retention=config.backup_keep,
-            key_file=config.backup_key_file,
-            command=config.backup_command,
-            scratch=config.data_dir / BACKUP_SCRATCH,
-            cell=config.cell,
-            partial_command=config.backup_partial_command,
-        )
-
-
 class ScheduledBackups:
     """One node's part in its cluster's scheduled backups."""
 
     def __init__(
-        self, node: Serving, identity: Identity, settings: BackupSettings, watch: LocationWatch | None = None
+        self, node: Serving, identity: Identity, config: ServerConfig, watch: LocationWatch | None = None
     ) -> None:
+        assert config.backup_directory is not None
         self._node, self._watch = node, watch
         self.testing: asyncio.Task[None] | None = None
         """The last restore test. It runs beside later backups."""
         self._identity = identity
-        self._settings = settings
-        self._own = OwnHistory(node, identity.cluster_id, settings.cell)
-        self.interval = settings.interval
+        self._config, self._directory = config, config.backup_directory
+        self._scratch = config.data_dir / BACKUP_SCRATCH
+        """Where the weekly test restores a backup."""
+        self._own = OwnHistory(node, identity.cluster_id, config.cell)
+        self.interval = timedelta(milliseconds=config.backup_interval_ms)
         # The cells of a cluster share its name. Only cell 0 has backups.
-        self._cell_shelf = BackupDirectory(settings.directory, f"{identity.cluster_name}.cell{settings.cell}")
+        self._cell_shelf = BackupDirectory(self._directory, f"{identity.cluster_name}.cell{config.cell}")
         self._shelf = (
-            self._cell_shelf if settings.cell else BackupDirectory(settings.directory, identity.cluster_name)
+            self._cell_shelf if config.cell else BackupDirectory(self._directory, identity.cluster_name)
         )
-        self.makes_backups = not settings.cell
-        interval_s = settings.interval.total_seconds()
+        self.makes_backups = not config.cell
+        interval_s = self.interval.total_seconds()
         self._look_s, self._work_ttl_s = min(LOOK_S, interval_s / 10), min(WORK_TTL_S, interval_s)
         self._looked_away = 0
         self._erasures = ErasureList(self._shelf.erasures, identity.node_id)
@@ -142,9 +109,9 @@ class ScheduledBackups:
         self.partial = PartialBackups(
             node,
             identity,
-            BackupDirectory(settings.directory, identity.cluster_name),
-            interval=settings.interval,
-            retention=settings.retention,
+            BackupDirectory(self._directory, identity.cluster_name),
+            interval=self.interval,
+            retention=config.backup_keep,
             retry_s=self._work_ttl_s,
             read_key=self._readable_key,
         )
@@ -205,9 +172,8 @@ class ScheduledBackups:
     @contextlib.asynccontextmanager
     async def _writing(self) -> AsyncIterator[None]:
         """Stops a backup before it fills the node's own disk."""
-        settings = self._settings
         with contextlib.closing(self._node.jobs.begin()) as job:
-            job.keeps_files = await blocking.call(share_disk, settings.directory, settings.scratch)
+            job.keeps_files = await blocking.call(share_disk, self._directory, self._scratch)
             async with job.stoppable():
                 yield
 
@@ -237,13 +203,13 @@ class ScheduledBackups:
         if missing := await self.partial.due():
             async with self._writing():
                 self._partial_to_hand_on = await self.partial.make(missing, await self._key())
-        path, command = self._partial_to_hand_on, self._settings.partial_command
+        path, command = self._partial_to_hand_on, self._config.backup_partial_command
         if path is not None and command:
             await _run([*shlex.split(command), str(path)])
         self._partial_to_hand_on = None
 
     async def _key(self) -> bytes | None:
-        key_file = self._settings.key_file
+        key_file = self._config.backup_key_file
         return None if key_file is None else await blocking.call(key_file.read_bytes)
 
     async def _readable_key(self) -> bytes | None:
@@ -253,11 +219,11 @@ class ScheduledBackups:
 
     @property
     def _is_sharded(self) -> bool:
-        return bool(self._settings.cell) or shards.cell(self._node.state) is not None
+        return bool(self._config.cell) or shards.cell(self._node.state) is not None
 
     @property
     def _is_new_enough(self) -> bool:
-        return self.done is not None and time_of(self._node.time_ms()) - self.done < self._settings.interval
+        return self.done is not None and time_of(self._node.time_ms()) - self.done < self.interval
 
     async def _make(self) -> None:
         """Writes and verifies a backup, deletes old ones, starts the weekly test, and runs the command."""
@@ -293,7 +259,7 @@ class ScheduledBackups:
 
     async def _test(self, job: Job, path: Path, files: Mapping[BufferedReader, Backup]) -> None:
         """Restores each file and checks its state. After a failure, the next backup is tested too."""
-        scratch, key_file = self._settings.scratch, self._settings.key_file or ""
+        scratch, key_file = self._scratch, self._config.backup_key_file or ""
         try:
             for file, backup in files.items():
                 arguments = "--backup", file, key_file, scratch
@@ -306,8 +272,8 @@ class ScheduledBackups:
             logger.info("backup loaded", file=str(path))
 
     async def _hand_on(self, path: Path) -> None:
-        if self._settings.command:
-            await _run([*shlex.split(self._settings.command), str(path)])
+        if self._config.backup_command:
+            await _run([*shlex.split(self._config.backup_command), str(path)])
 
     async def _prune(self) -> None:
         """Deletes the backups here that are not to be kept any more."""
@@ -315,7 +281,7 @@ class ScheduledBackups:
         if not self._node.clock_ms:
             return  # the cluster has just begun, and knows none
         backups = await blocking.call(self._shelf.backups)
-        now, done, retention = time_of(self._node.time_ms()), self.done, self._settings.retention
+        now, done, retention = time_of(self._node.time_ms()), self.done, self._config.backup_keep
         # Those of another deployment, such as the original of a rehearsal, go only when they are overdue.
         origin, key = await self._own.origin(), await self._readable_key()
         own = await blocking.call(
@@ -324,7 +290,7 @@ class ScheduledBackups:
             ]
         )
         gone = retention.outdated(own, now=now, done=done)
-        overdue = retention.overdue(backups.keys() - gone, now=now, interval=self._settings.interval)
+        overdue = retention.overdue(backups.keys() - gone, now=now, interval=self.interval)
         if overdue is not None and done is not None and self._last not in (None, done):
             gone.append(overdue)
         self._last = done
@@ -347,7 +313,7 @@ class ScheduledBackups:
             entries = await asyncio.to_thread(lambda: list(audit.erasures_after(view, after)))
             noted, is_complete = read_revision(view), audit.is_complete(view)
             # Well before the log drops an entry, because this node may be gone by then.
-            needs_copy = bool(self._settings.command) and audit.is_half_full(view)
+            needs_copy = bool(self._config.backup_command) and audit.is_half_full(view)
         # A restore needs the list of every cell, even an empty one, so that a missing one is noticed.
         # A trimmed log does not show that nobody was erased, and an empty list could replace a true copy.
         creates = self._is_sharded or (follows_backup and is_complete)

@@ -279,7 +279,6 @@ class _Server:
         self._node = Node(lambda now_ms: self._make_replica(state, now_ms), tls.alarms)
         self._scans.attach(self._node, self._disk)
         self._mismatch = MismatchRecord(self._disk, self._node.replica.fence)
-        self._backups: ScheduledBackups | None = None
         self._logged_alarms: Set[tuple[cluster_pb2.AlarmKind, int]] = frozenset()
         self._cell_links = sharding.connect(
             config, self._node, identity, tls, peer_port, address_book=self._address_book, directory=directory
@@ -292,6 +291,7 @@ class _Server:
         self._auth_alarms = AuthAlarms(self._node, self._client_port.authority, open_proxies)
         self._add_alarm_sources()
         self._locations = self._make_locations()
+        self._backups = self._make_backups()
         self._archiver = self._make_archiver()
         self._apply(config)
         self._serve_late_members()
@@ -315,6 +315,13 @@ class _Server:
         from kvraft.backup_writer.location_watch import Locations
 
         return Locations(self._node.jobs, self._config)
+
+    def _make_backups(self) -> ScheduledBackups | None:
+        if self._locations is None or self._config.backup_directory is None:
+            return None
+        from kvraft.backup_writer.scheduled_backups import ScheduledBackups  # imports ciphers and zstd
+
+        return ScheduledBackups(self._node, self._identity, self._config, self._locations.backups)
 
     def _make_archiver(self) -> Archiver | None:
         if self._locations is None or not self._config.backup_archive_interval_ms:
@@ -422,19 +429,20 @@ class _Server:
     async def run(self) -> int:
         """Serves until a signal, until the node is removed, or until the owner task ends with what stops the
         node. Returns the exit code."""
-        sampler = asyncio.create_task(delays.measure(self._disk, self._node.replica.leader_transfers))
-        replaced = asyncio.create_task(self._account_for_replaced_data())
-        scans = asyncio.create_task(self._scans.run(self._node, self._config, self._identity.cluster_id))
-        owner = asyncio.create_task(self._node.run())
-        watcher = asyncio.create_task(self._watch())
-        renewer = asyncio.create_task(self._tls.watch(self._connect_anew, self._advertised))
-        cells = asyncio.create_task(cell_tasks.run(self._node))
-        locations = asyncio.create_task(self._watch_locations())
-        backups = asyncio.create_task(self._back_up())
-        archive = asyncio.create_task(self._archive())
-        media = asyncio.create_task(self._client_port.media.run())
-        auth = asyncio.create_task(initial_auth.run(self._node, self._config))
-        stop_requested = asyncio.create_task(self._stop_requested.wait())
+        node, start = self._node, asyncio.create_task
+        background = [
+            start(delays.measure(self._disk, node.replica.leader_transfers)),
+            start(self._account_for_replaced_data()),
+            start(self._scans.run(node, self._config, self._identity.cluster_id)),
+        ]
+        owner, stop_requested = start(node.run()), start(self._stop_requested.wait())
+        vital = [
+            start(self._watch()),
+            start(self._tls.watch(self._connect_anew, self._advertised)),
+            start(cell_tasks.run(node)),
+        ]
+        background += [start(each.run()) for each in (self._locations, self._backups, self._archiver) if each]
+        background += [start(self._client_port.media.run()), start(initial_auth.run(node, self._config))]
         try:
             await self._peer_port.serve(self._peer_service())
             servers.listen(self._client_server, self._config.client_address, "client", self._tls.client_port)
@@ -447,27 +455,11 @@ class _Server:
             )
             self._supervisor.notify("READY=1")
             self._show()
-            await asyncio.wait(
-                (owner, watcher, renewer, cells, stop_requested), return_when=asyncio.FIRST_COMPLETED
-            )
+            await asyncio.wait((owner, *vital, stop_requested), return_when=asyncio.FIRST_COMPLETED)
             if stop_requested.done():
                 await self._drain(owner)
         finally:
-            await self._close(
-                owner,
-                watcher,
-                renewer,
-                cells,
-                backups,
-                archive,
-                locations,
-                media,
-                auth,
-                replaced,
-                scans,
-                sampler,
-                stop_requested,
-            )
+            await self._close(owner, *vital, *background, stop_requested)
         return exit_codes.REMOVED if self._node.replica.members.is_removed else exit_codes.OK
 
     async def _account_for_replaced_data(self) -> None:
@@ -480,24 +472,6 @@ class _Server:
                 self._node.jobs.replaced_directories = list(map(str, paths))
                 await asyncio.sleep(WATCH_INTERVAL_S)
             self._node.jobs.replaced_directories = []
-
-    async def _watch_locations(self) -> None:
-        if self._locations is not None:
-            await self._locations.run()
-
-    async def _back_up(self) -> None:
-        """Runs scheduled backups, if they are configured."""
-        if self._locations is not None and self._config.backup_directory is not None:
-            # Packs and encrypts, which takes memory, for those who want it.
-            from kvraft.backup_writer.scheduled_backups import BackupSettings, ScheduledBackups
-
-            settings = BackupSettings.of(self._config)
-            self._backups = ScheduledBackups(self._node, self._identity, settings, self._locations.backups)
-            await self._backups.run()
-
-    async def _archive(self) -> None:
-        if self._archiver is not None:
-            await self._archiver.run()
 
     def _show(self) -> None:
         if self._ops is not None:
@@ -513,7 +487,7 @@ class _Server:
                 log=self._log,
                 tls=self._tls,
                 pulse=self._ops.pulse,
-                backups=lambda: self._backups,
+                backups=self._backups,
                 archiver=self._archiver,
                 media=self._client_port.media.keeper,
             )

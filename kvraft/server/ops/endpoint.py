@@ -13,9 +13,9 @@ from __future__ import annotations
 
 import asyncio
 import threading
-from collections.abc import Awaitable, Callable, Coroutine, Mapping
+from collections.abc import Awaitable, Callable, Mapping
 from ipaddress import IPv6Address, ip_address
-from typing import Any, TypeVar, cast, get_args
+from typing import TypeVar, cast, get_args
 
 from kvraft.api.addresses import listen
 from kvraft.metrics import exposition
@@ -95,11 +95,8 @@ class OpsEndpoint:
         async def reading() -> T:
             return read()
 
-        return await self._in_node_loop(reading())
-
-    async def _in_node_loop(self, work: Coroutine[Any, Any, T]) -> T:
         async with asyncio.timeout(ANSWER_TIMEOUT_S):
-            return await asyncio.wrap_future(asyncio.run_coroutine_threadsafe(work, self._node_loop))
+            return await asyncio.wrap_future(asyncio.run_coroutine_threadsafe(reading(), self._node_loop))
 
     async def _metrics(self, request: Request) -> Response:
         subject = self._subject
@@ -122,10 +119,7 @@ class OpsEndpoint:
         if subject is None:
             return _checked({"started": False})
 
-        async def check() -> dict[str, bool]:
-            return readiness.checks(subject.node)
-
-        checks = await self._in_node_loop(check())
+        checks = await self._of_node(lambda: readiness.checks(subject.node))
         authority = subject.authority
         return _checked({**checks, "auth": authority.is_enabled} if authority.is_required else checks)
 

@@ -58,8 +58,8 @@ class Subject:
     log: LogStorage
     tls: NodeTls
     pulse: LoopLag
-    backups: Callable[[], ScheduledBackups | None]
-    archiver: Archiver | None = None
+    backups: ScheduledBackups | None
+    archiver: Archiver | None
     media: MediaKeeper
 
 
@@ -162,11 +162,7 @@ def _backups(
 ) -> Callable[[NodeSample], Value | Labelled]:
     """Reads a metric of scheduled backups, if they are configured."""
 
-    def value(seen: NodeSample) -> Value | Labelled:
-        backups = seen.subject.backups()
-        return {} if backups is None else read(backups)
-
-    return value
+    return lambda seen: {} if seen.subject.backups is None else read(seen.subject.backups)
 
 
 def _archive_lag_s(seen: NodeSample) -> Value | Labelled:

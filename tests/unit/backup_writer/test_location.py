@@ -19,7 +19,7 @@ from kvraft.api.invitation import Invitation
 from kvraft.backup_writer import blocking, location_watch
 from kvraft.backup_writer.location import LocationError
 from kvraft.backup_writer.location_watch import Locations
-from kvraft.backup_writer.scheduled_backups import BackupSettings, ScheduledBackups
+from kvraft.backup_writer.scheduled_backups import ScheduledBackups
 from kvraft.config.settings import load_config
 from kvraft.process import mounts
 from tests.unit.backup_writer.test_scheduled_backups import IDENTITY, Story
@@ -50,7 +50,7 @@ class Machine(Story):
             config = replace(config, join=Mock(Invitation))
         self.node.jobs.resolve(JOB)
         self.watch = Locations(self.node.jobs, config).backups
-        self.backups = ScheduledBackups(self.node, IDENTITY, BackupSettings.of(config), self.watch)
+        self.backups = ScheduledBackups(self.node, IDENTITY, config, self.watch)
 
     def refusal(self) -> str:
         """Checks the directory. The alarm must say the same."""

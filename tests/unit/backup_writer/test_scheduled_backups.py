@@ -17,7 +17,8 @@ from kvraft.backup.erasures import lists_in
 from kvraft.backup.origin import Origin
 from kvraft.backup.retention import Retention
 from kvraft.backup.schedule import DONE
-from kvraft.backup_writer.scheduled_backups import BackupSettings, ScheduledBackups
+from kvraft.backup_writer.scheduled_backups import ScheduledBackups
+from kvraft.config.settings import load_config
 from kvraft.internal.v1 import command_pb2
 from kvraft.machine import leases
 from kvraft.machine.users.auth import audit
@@ -45,23 +46,23 @@ class Story:
         keep: Retention = LAST,
         cell: int = 0,
         key_file: Path | None = None,
-        **options: bool,
     ) -> None:
         self.folder, self.scratch = tmp_path / "backups", tmp_path / "rehearsal"
         self.folder.mkdir()
         self.node = FakeNode()
         self.node.wall_ms = int(NOW.timestamp() * 1_000)
-        settings = BackupSettings(
-            directory=self.folder,
-            interval=DAY,
-            retention=keep,
-            key_file=key_file,
-            command=command,
-            scratch=self.scratch,
+        flags = {"node_id": "1", "cluster_name": "chat", "initial_members": "1=[::1]:1,[::1]:2"}
+        config, _ = load_config(file=None, environment={}, flags=flags | {"data_dir": str(tmp_path)})
+        config = replace(
+            config,
+            backup_directory=self.folder,
+            backup_interval_ms=DAY // timedelta(milliseconds=1),
+            backup_keep=keep,
+            backup_key_file=key_file,
+            backup_command=command,
             cell=cell,
-            **options,
         )
-        self.backups = ScheduledBackups(self.node, IDENTITY, settings)
+        self.backups = ScheduledBackups(self.node, IDENTITY, config)
         self.erased: list[int] = []
         """The revisions of erasures."""
 
