@@ -15,7 +15,6 @@ Plain code that blocks, for threads.
 from __future__ import annotations
 
 import json
-import os
 import re
 import secrets
 from collections.abc import Callable, Iterable, Sequence
@@ -26,8 +25,7 @@ from kvraft.backup import audit_files
 from kvraft.backup.audit_files import ERASURE
 from kvraft.backup.errors import BackupError
 from kvraft.backup.parts import Backup
-from kvraft.process.directories import fsync_directory
-from kvraft.process.shared_files import create
+from kvraft.process.shared_files import write_durably
 from kvraft.v1 import admin_pb2
 
 _CELL_LIST = re.compile(r"\.cell([0-9]+)-erasures\.jsonl$")
@@ -102,12 +100,7 @@ class ErasureList:
     def write(self, text: bytes) -> None:
         """Replaces the file atomically."""
         self._part.unlink(missing_ok=True)
-        with create(self._part) as file:
-            file.write(text)
-            file.flush()
-            os.fsync(file.fileno())
-        self._part.rename(self.path)
-        fsync_directory(self.path.parent)
+        write_durably(self.path, [text], unfinished=self._part)
 
 
 def is_copy(file: Path) -> bool:

@@ -12,7 +12,7 @@ import shutil
 from pathlib import Path
 
 from kvraft.process.directories import fsync_directory
-from kvraft.process.shared_files import create, create_folder
+from kvraft.process.shared_files import create_folder, write_durably
 
 
 def check_writable(directory: Path) -> None:
@@ -26,18 +26,7 @@ def check_writable(directory: Path) -> None:
 def write(file: Path, data: bytes | memoryview) -> None:
     """Stores a file atomically and durably."""
     _create_folders(file.parent)
-    unfinished = file.with_name(f"{file.name}#{secrets.randbits(32)}")
-    try:
-        with create(unfinished) as opened:
-            opened.write(data)
-            opened.flush()
-            os.fsync(opened.fileno())
-        unfinished.rename(file)
-    except OSError:
-        with contextlib.suppress(OSError):
-            unfinished.unlink()
-        raise
-    fsync_directory(file.parent)
+    write_durably(file, [data], unfinished=file.with_name(f"{file.name}#{secrets.randbits(32)}"))
 
 
 def read(file: Path, span: tuple[int, int] | None) -> bytes | None:

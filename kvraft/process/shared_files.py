@@ -13,8 +13,11 @@ import contextlib
 import os
 import stat
 import subprocess
+from collections.abc import Iterable
 from pathlib import Path
 from typing import IO
+
+from kvraft.process.directories import fsync_directory
 
 _SHARED = stat.S_ISGID | stat.S_IRWXG
 _FILE_MODE, _FOLDER_MODE = 0o660, 0o2770
@@ -28,6 +31,21 @@ def create(path: Path) -> IO[bytes]:
         with contextlib.suppress(PermissionError):  # some network file systems fix the modes
             path.chmod(_FILE_MODE)  # the umask would remove the group's permissions
     return file
+
+
+def write_durably(path: Path, chunks: Iterable[bytes | memoryview], *, unfinished: Path) -> None:
+    """Replaces a file atomically and durably, by way of `unfinished`, which must not exist."""
+    try:
+        with create(unfinished) as file:
+            file.writelines(chunks)
+            file.flush()
+            os.fsync(file.fileno())
+        unfinished.rename(path)
+    except BaseException:
+        with contextlib.suppress(OSError):
+            unfinished.unlink()
+        raise
+    fsync_directory(path.parent)
 
 
 def create_folder(path: Path) -> None:

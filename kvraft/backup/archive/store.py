@@ -17,7 +17,7 @@ from kvraft.backup.archive.names import UNFINISHED
 from kvraft.media.bucket import Bucket
 from kvraft.media.settings import S3_SCHEME
 from kvraft.process.directories import fsync_directory
-from kvraft.process.shared_files import create, create_folder
+from kvraft.process.shared_files import create_folder, write_durably
 
 SUFFIX = ".archive"
 _PART_BYTES = 16 << 20
@@ -94,17 +94,8 @@ class _Directory:
                 with contextlib.suppress(FileExistsError):
                     create_folder(folder)
                 fsync_directory(folder.parent)
-        try:
-            unfinished.unlink(missing_ok=True)  # of a node that was killed
-            with create(unfinished) as file:
-                file.writelines(chunks)
-                file.flush()
-                os.fsync(file.fileno())
-            unfinished.rename(path)
-        finally:
-            with contextlib.suppress(OSError):
-                unfinished.unlink()
-        fsync_directory(path.parent)
+        unfinished.unlink(missing_ok=True)  # of a node that was killed
+        write_durably(path, chunks, unfinished=unfinished)
 
     def read(self, name: str, size_bytes: int | None = None) -> bytes:
         with (self._root / name).open("rb") as file:
