@@ -23,7 +23,8 @@ from kvraft.client.wire.endpoint import answer
 from kvraft.client.wire.status import error_of_attempt
 from kvraft.gateway import conditions, media_headers
 from kvraft.gateway.open_streams import until_disconnected
-from kvraft.proxy.backend import Caller, method_of
+from kvraft.proxy.backend import Caller
+from kvraft.proxy.callers import rpc_methods
 from kvraft.proxy.parsing import invalid
 from kvraft.proxy.routing import attempts_on
 from kvraft.v1 import media_pb2
@@ -36,7 +37,7 @@ _SEND_BYTES = 16 << 10
 """h2corn queues a fixed number of sends for a stalled client, whatever their size."""
 _STORE_S = 12.0
 """Added to the timeout of each chunk, which may wait for a slot and for the object store."""
-_DOWNLOAD = method_of(media_pb2.DownloadMediaRequest)
+_DOWNLOAD = rpc_methods()[media_pb2.DownloadMediaRequest]
 
 _log = structlog.get_logger(__name__)
 

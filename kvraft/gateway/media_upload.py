@@ -21,7 +21,8 @@ from kvraft.client.wire.status import error_of_attempt
 from kvraft.gateway import media_headers, transcoding
 from kvraft.gateway.relay import Call, accepts_upload
 from kvraft.process.tasks import cancel_and_wait
-from kvraft.proxy.backend import Caller, method_of
+from kvraft.proxy.backend import Caller
+from kvraft.proxy.callers import rpc_methods
 from kvraft.proxy.parsing import invalid
 from kvraft.proxy.routing import attempts_on
 from kvraft.v1 import media_pb2
@@ -32,7 +33,7 @@ _ADMISSION_S = 12.0
 _DISCARD_S, _DISCARD_GAP_S = 30.0, 2.0
 _BODY_READ = "kvraft.body_read"
 """In the scope of a request whose body has ended."""
-_METHOD = method_of(media_pb2.UploadMediaRequest)
+_METHOD = rpc_methods()[media_pb2.UploadMediaRequest]
 
 
 async def upload(caller: Caller, first: media_pb2.UploadMediaRequest, request: Request) -> Response:

@@ -21,7 +21,7 @@ from kvraft.client.wire.endpoint import are_on_this_machine
 from kvraft.client.wire.status import error_of_attempt
 from kvraft.client.wire.token import Headers
 from kvraft.proxy.cache import Cache, Totals
-from kvraft.proxy.callers import STATUS, Caller, Service, method_of
+from kvraft.proxy.callers import STATUS, Caller, Service, rpc_methods
 from kvraft.proxy.cells import CellDirectory
 from kvraft.proxy.policy import Policy
 from kvraft.proxy.pool import headers_for
@@ -29,11 +29,11 @@ from kvraft.proxy.routing import Nodes
 from kvraft.tls.files import TlsFiles
 from kvraft.v1 import cluster_pb2, kv_pb2
 
-__all__ = ["Backend", "Caller", "auth_disabled", "method_of"]
+__all__ = ["Backend", "Caller", "auth_disabled"]
 
 CALLERS_MAX = 1_000
 """Idle services that are kept, and as many idle end users. The least recently used one is evicted."""
-_GET = method_of(kv_pb2.GetRequest)
+_GET = rpc_methods()[kv_pb2.GetRequest]
 _PROBE = kv_pb2.GetRequest(key=LEADER_PROBE_KEY)
 
 

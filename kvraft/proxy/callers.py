@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import secrets
-from collections.abc import AsyncIterator, Callable, Hashable, Iterator, Sequence
+from collections.abc import AsyncIterator, Callable, Hashable, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 from functools import cache, partial
 from typing import Any
@@ -121,7 +121,7 @@ class Caller:
         cells = self._cells
         if cells is None or cells.is_idle:
             return None
-        method = method_of(type(request))
+        method = rpc_methods()[type(request)]
         if needs_home(method.path) or (method.path.startswith(_AUTH) and type(request) in _command_paths()):
             nodes = cells.home
         elif (owners := owners_of(method, request)) and not isinstance(request, _OF_MANY_USERS):
@@ -148,7 +148,7 @@ class Caller:
         return Caller(nodes, self._headers, self.allowance)
 
     async def _call_here(self, request: Any, timeout_s: float | None) -> Message:
-        method = method_of(type(request))
+        method: Method[Message] = rpc_methods()[type(request)]
         failover = self.failover if timeout_s is None else self.failover.with_timeout(timeout_s)
         if _is_ephemeral(request):
             return await attempts_on(self._nodes.to_leader(self._headers), failover).call(method, request)
@@ -235,7 +235,7 @@ class Caller:
     async def stream(self, request: Message, timeout_s: float | None = None) -> AsyncIterator[Message]:
         """Yields the responses of a server stream. The first must arrive within `timeout_s`, by default the
         gateway's timeout. Raises KvraftError."""
-        method = method_of(type(request))
+        method = rpc_methods()[type(request)]
         route = self.route(path=method.path)
         pacing = route.failover.with_timeout(timeout_s or route.pool.timeout_s).pacing()
         address = await route.find_address(pacing.left_s * WAIT_SHARE, fails_fast=True)
@@ -338,7 +338,7 @@ class Service(Caller):
         for name in path:
             target = getattr(target, name)
         target.CopyFrom(request)
-        header, result = await self._pipeline.write(command, method_of(type(request)).name, timeout_s)
+        header, result = await self._pipeline.write(command, rpc_methods()[type(request)].name, timeout_s)
         response: Any = result
         for name in path:
             response = getattr(response, name)
@@ -427,10 +427,13 @@ def _is_ephemeral(request: Any) -> bool:
 
 
 @cache
-def method_of(request: type[Message]) -> Method[Any]:
-    """Returns the RPC that takes a type of request, as the client library calls it."""
-    (path,) = (path for path, rpc in rpcs().items() if rpc.input_type is request.DESCRIPTOR)
-    return Method(path, message_factory.GetMessageClass(rpcs()[path].output_type).FromString)
+def rpc_methods() -> Mapping[type[Message], Method[Any]]:
+    """Returns the RPCs as the client library calls them, by the type of their request."""
+    class_of = message_factory.GetMessageClass
+    return {
+        class_of(rpc.input_type): Method(path, class_of(rpc.output_type).FromString)
+        for path, rpc in rpcs().items()
+    }
 
 
 @cache

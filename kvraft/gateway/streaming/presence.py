@@ -13,12 +13,13 @@ from kvraft.client.wire.endpoint import answer
 from kvraft.client.wire.following import SILENCE_S_MAX
 from kvraft.client.wire.status import error_of_attempt
 from kvraft.gateway.transcoding import json_of
-from kvraft.proxy.backend import Caller, method_of
+from kvraft.proxy.backend import Caller
+from kvraft.proxy.callers import rpc_methods
 from kvraft.proxy.routing import attempts_on
 from kvraft.v1 import session_pb2
 from kvraft.v1.session_pb2 import WatchPresenceResponse
 
-WATCH_PRESENCE = method_of(session_pb2.WatchPresenceRequest)
+WATCH_PRESENCE = rpc_methods()[session_pb2.WatchPresenceRequest]
 
 
 async def updates(caller: Caller, request: session_pb2.WatchPresenceRequest) -> AsyncGenerator[bytes, None]:

@@ -33,7 +33,8 @@ from kvraft.gateway.streaming import presence
 from kvraft.gateway.transcoding import json_of
 from kvraft.process.tasks import cancel_and_wait
 from kvraft.proxy.admission import Kind
-from kvraft.proxy.backend import Backend, Caller, method_of
+from kvraft.proxy.backend import Backend, Caller
+from kvraft.proxy.callers import rpc_methods
 from kvraft.proxy.parsing import invalid
 from kvraft.proxy.pool import new_client_id
 from kvraft.proxy.problems import Problem, problem_of, stopping
@@ -41,8 +42,8 @@ from kvraft.proxy.routing import LeaderRoute
 from kvraft.v1 import auth_pb2, message_pb2, session_pb2
 
 PATH = "/v1/socket"
-_RECEIVE = method_of(message_pb2.ReceiveMessagesRequest)
-_WHO_AM_I: Method[auth_pb2.WhoAmIResponse] = method_of(auth_pb2.WhoAmIRequest)
+_RECEIVE = rpc_methods()[message_pb2.ReceiveMessagesRequest]
+_WHO_AM_I: Method[auth_pb2.WhoAmIResponse] = rpc_methods()[auth_pb2.WhoAmIRequest]
 FIRST_S = 10.0
 """The timeout for the first message."""
 _CODE = 4_000

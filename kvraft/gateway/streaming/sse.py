@@ -32,7 +32,8 @@ from kvraft.gateway.open_streams import OpenStreams, until_disconnected
 from kvraft.gateway.streaming.presence import updates
 from kvraft.gateway.transcoding import json_of
 from kvraft.process.tasks import cancel_and_wait
-from kvraft.proxy.backend import Caller, method_of
+from kvraft.proxy.backend import Caller
+from kvraft.proxy.callers import rpc_methods
 from kvraft.proxy.changes import Changes
 from kvraft.proxy.parsing import invalid
 from kvraft.proxy.problems import Overloaded, problem_of
@@ -50,7 +51,7 @@ _COMMENT = b":\n\n"
 _RETRY_MS = (1_000, 3_000)
 """The range of reconnect delays, randomized because thousands of browsers may reconnect at once."""
 _RNG = random.Random()
-_PULL = method_of(message_pb2.PullMessagesRequest)
+_PULL = rpc_methods()[message_pb2.PullMessagesRequest]
 _HEADERS = [
     (b"content-type", EVENTS.encode()),
     (b"cache-control", b"no-store"),
