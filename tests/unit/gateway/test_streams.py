@@ -123,7 +123,7 @@ def test_the_streams_of_a_large_revision_take_turns() -> None:
 def test_a_failed_pull_is_retried_without_waiting(monkeypatch: pytest.MonkeyPatch) -> None:
     waits: list[bool] = []
 
-    async def pull(_way: Any, _method: Any, request: Any) -> bytes:
+    async def pull(_way: Any, request: Any) -> bytes:
         waits.append(request.HasField("wait"))
         if len(waits) in (2, 3):
             raise ResourceExhausted("", reason="RATE_LIMITED", retry_after_s=0)
