@@ -98,6 +98,8 @@ def size(minimum: int, maximum: int, multiple_of: int = 1) -> Kind:
     def parse(value: object) -> Any:
         if (size_bytes := _amount(value, units.parse_size, int)) % multiple_of:
             raise ValueError(value)
+        if 0 < size_bytes < min(minimum, 1024) and str(value).isdecimal():
+            raise ExplainedError(f"{size_bytes} bytes are too few; give a unit, as in {size_bytes}MiB")
         return _within(size_bytes, minimum, maximum)
 
     steps = f" in steps of {units.size_text(multiple_of)}" if multiple_of > 1 else ""

@@ -142,7 +142,7 @@ def test_endpoints_may_be_a_list(tmp_path: Path) -> None:
         ("workers = 2.5", "workers must be an integer"),
         ('timeout = "1h"', "timeout must be a duration from 100ms to 10m"),
         ('timeout = "5GiB"', "timeout must be a duration"),
-        ("memory_max = 800", "memory_max must be a size from 1 MiB"),
+        ("memory_max = 800", "memory_max: 800 bytes are too few; give a unit"),
         ('require_auth = ""', "require_auth must be true or false"),
         ('sse_online = " "', "sse_online must be true or false"),
         ("workers", "invalid TOML: Expected '='"),
