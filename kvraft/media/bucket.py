@@ -76,7 +76,7 @@ class Bucket:
 
     def listing(self, prefix: str = "") -> dict[str, int]:
         """Returns the names and sizes of the objects in a folder, and below it."""
-        sizes, retries = dict[str, int](), _Retries(self._probe)
+        sizes, retries = dict[str, int](), _Retries(self._responds)
         while True:
             with retries.attempt():
                 last = next(reversed(sizes), None)
@@ -92,7 +92,7 @@ class Bucket:
 
     def download(self, name: str, span: tuple[int, int] | None = None) -> Iterator[bytes]:
         """Yields an object, or what it has of a range. Raises FileNotFoundError if there is none."""
-        retries, version = _Retries(self._probe), None
+        retries, version = _Retries(self._responds), None
         while span is None or span[0] < span[1]:
             options: GetOptions = {} if span is None else {"range": span}
             try:
@@ -122,7 +122,8 @@ class Bucket:
         self._retried(lambda: self._put_once(name, data))
 
     def _put_once(self, name: str, data: bytes | memoryview) -> None:
-        """After a timeout, large uploads have the long one, until it expires or one of that size is quick."""
+        """Makes one attempt. If a large upload times out while the bucket responds, the link is slow. Large
+        uploads then get a longer timeout, until that expires too or one of the same size is quick."""
         slow_bytes, began_s = self._slow_bytes, time.monotonic()
         is_large = len(data) > _SMALL_BYTES
         timeout_s = _slow_timeout_s(len(data)) if is_large and slow_bytes is not None else TIMEOUT_S
@@ -131,7 +132,7 @@ class Bucket:
                 self._client(timeout_s).put(name, data, use_multipart=False)
         except _TimedOutError:
             if is_large:
-                is_link_slow = slow_bytes is None and self._probe()
+                is_link_slow = slow_bytes is None and self._responds()
                 self._slow_bytes = len(data) if is_link_slow else None
             raise
         if slow_bytes is not None and len(data) >= slow_bytes and time.monotonic() - began_s < TIMEOUT_S / 4:
@@ -171,7 +172,7 @@ class Bucket:
         responded_s = time.monotonic()
         try:
             while not (await asyncio.wait((uploading,), timeout=PROBE_S))[0]:
-                if await asyncio.to_thread(self._probe, _TransientError):
+                if await asyncio.to_thread(self._is_serving) or uploading.done():
                     responded_s = time.monotonic()
                 elif time.monotonic() - responded_s > TIMEOUT_S:
                     raise OSError(f"{self.url} has stopped responding")
@@ -186,17 +187,26 @@ class Bucket:
         except FileNotFoundError:
             return None
 
-    def _probe(self, failure: type[OSError] = _TimedOutError) -> bool:
+    def _is_serving(self) -> bool:
+        """Returns whether a small request gets a response other than a server error. It may have to wait
+        behind the parts of an upload, so a second attempt gets the full timeout."""
+        return any(self._probe(_TransientError, timeout_s) for timeout_s in (PROBE_S, TIMEOUT_S))
+
+    def _responds(self) -> bool:
+        """Returns whether a small request ends quickly, even if with an error."""
+        return self._probe(_TimedOutError, PROBE_S)
+
+    def _probe(self, failure: type[OSError], timeout_s: float) -> bool:
         """Makes a small request, and returns False if it ends with that kind of failure."""
         try:
             with _translated():
-                self._client(PROBE_S).head("PROBE/0")
+                self._client(timeout_s).head("PROBE/0")
         except OSError as error:
             return not isinstance(error, failure)
         return True
 
     def _retried(self, request: Callable[[], T], name: str = "") -> T:
-        retries = _Retries(self._probe)
+        retries = _Retries(self._responds)
         while True:
             with retries.attempt(name):
                 return request()

@@ -3,12 +3,15 @@
 from __future__ import annotations
 
 import asyncio
+import itertools
 import os
 import random
+import threading
 import time
 from collections.abc import Iterator
 from contextlib import closing
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 
@@ -203,6 +206,26 @@ def test_a_multipart_upload_ends_when_the_bucket_hangs(bucket: Bucket, store: ar
     with pytest.raises(OSError, match="has stopped responding"):
         store.write("file", CHUNKS)
     assert bucket.objects == {}
+
+
+def test_a_multipart_upload_continues_while_small_requests_are_slow(
+    bucket: Bucket, store: archive.Store, scale, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    scale(PROBE_S=0.01)
+    clock = SimpleNamespace(monotonic=itertools.count(step=60).__next__, sleep=time.sleep)
+    monkeypatch.setattr("kvraft.media.bucket.time", clock)  # each probe seems to take a minute
+    probed = threading.Event()
+
+    def delay(request: str) -> None:
+        if "PROBE" in request:
+            time.sleep(0.05)
+            probed.set()
+        elif "partNumber=4" in request:
+            probed.wait()
+
+    bucket.fault = delay
+    store.write("file", CHUNKS)
+    assert bucket.objects == {KEY: DATA}
 
 
 def test_uploads_on_a_slow_link_have_the_long_timeout_until_one_is_quick(
