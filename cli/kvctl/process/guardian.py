@@ -25,6 +25,8 @@ MARK = "# guardian of a command"
 """The first line of the program on a guardian's command line."""
 _PR_SET_CHILD_SUBREAPER = 36
 _KILL_INTERVAL_S = 0.005
+_POLL_S_MAX = 86_400
+"""poll() takes no timeout above 24 days."""
 
 Table = dict[int, tuple[int, bytes]]
 """The parent and the start time of each live process. The time distinguishes a reused process ID."""
@@ -217,18 +219,26 @@ def _reap(command_pid: int, reports: int) -> bool:
     return True
 
 
+def readable(descriptors: list[int], timeout_s: float) -> list[int]:
+    """Returns the descriptors that are readable or closed, after a wait of at most `timeout_s`. Unlike
+    select(), it accepts the numbers from 1,024, which follow if the caller has passed on that many."""
+    events = select.poll()
+    for each in descriptors:
+        events.register(each, select.POLLIN)
+    return [each for each, _ in events.poll(min(timeout_s, _POLL_S_MAX) * 1_000)]
+
+
 def _guard(command_pid: int, deadlines: int, reports: int) -> bool:
     """Waits until no process is left, or until they must be killed. Returns whether they must."""
     woken, wake = os.pipe()
     os.set_blocking(wake, False)
     signal.set_wakeup_fd(wake)
-    deadline_s: float | None = None
+    deadline_s = float("inf")
     while _reap(command_pid, reports):
-        left_s = None if deadline_s is None else max(0.0, deadline_s - time.monotonic())
-        ready, _, _ = select.select([deadlines, woken], [], [], left_s)
+        ready = readable([deadlines, woken], max(0.0, deadline_s - time.monotonic()))
         if woken in ready:
             os.read(woken, 1 << 16)
-        if not ready:
+        if not ready and time.monotonic() >= deadline_s:
             _report(reports, "expired")
             return True
         if deadlines in ready:

@@ -6,8 +6,8 @@ While the command runs, kvctl is next in line to adopt orphans, so it finds them
 from __future__ import annotations
 
 import errno
+import math
 import os
-import select
 import signal
 import subprocess
 import sys
@@ -58,11 +58,11 @@ class PosixTree:
     def is_empty(self) -> bool:
         return not self._has_guardian and not self._descendants.any_known()
 
-    def wait(self, timeout_s: float | None) -> None:
+    def wait(self, timeout_s: float) -> None:
         if not self._has_guardian:
-            time.sleep(timeout_s or 0)
+            time.sleep(timeout_s)
             return
-        if not select.select([self._reports], [], [], timeout_s)[0]:
+        if not guardian.readable([self._reports], timeout_s):
             return
         lines = os.read(self._reports, 1 << 16).decode().splitlines()
         for event, number in map(str.split, lines):
@@ -114,7 +114,7 @@ class PosixTree:
 
     def _wait_for_start(self) -> None:
         while self._has_guardian and not self._command_pid:
-            self.wait(None)
+            self.wait(math.inf)
 
     def release(self) -> None:
         guardian.adopt_orphans(is_enabled=False)

@@ -62,6 +62,12 @@ def test_a_command_gets_the_callers_descriptors_and_no_others(served: Served) ->
         assert sorted(map(int, listed)) == [0, 1, 2, file.fileno()]
 
 
+def test_a_command_runs_if_its_caller_has_over_1024_descriptors(served: Served) -> None:
+    opening = 'ulimit -Sn 2000; for n in {3..1100}; do eval "exec $n</dev/null"; done; exec "$@"'
+    command = under_lock(served, "ls", "/proc/self/fd/1100")
+    assert output(["bash", "-c", opening, "bash", *command], CRON) == ["/proc/self/fd/1100"]
+
+
 def test_a_command_gets_the_callers_ignored_and_blocked_signals(served: Served) -> None:
     def prepare() -> None:
         signal.pthread_sigmask(signal.SIG_BLOCK, [signal.SIGQUIT, signal.SIGTERM, signal.SIGUSR1])
