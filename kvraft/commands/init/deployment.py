@@ -166,6 +166,11 @@ class Deployment:
     media_store: str
     backup_directory: str
 
+    @property
+    def backup_marker(self) -> Path:
+        """The file without which a node writes no backups."""
+        return Path(self.backup_directory, f".{self.cluster_name}.location")
+
 
 def endpoints_of(nodes: Sequence[Node]) -> str:
     """Returns the value of KVRAFT_ENDPOINTS."""

@@ -109,7 +109,8 @@ def write(deployment: Deployment, secrets: Secrets) -> None:
             is_here = is_one_machine([each.address for each in deployment.nodes])
             with nullcontext() if is_here else suppress(OSError):  # this machine may not be a node
                 Path(deployment.backup_directory).mkdir(mode=0o700, parents=True, exist_ok=True)
-                Path(deployment.backup_directory, f".{deployment.cluster_name}.location").touch()
+            if is_here:  # otherwise it may be a mount point, whose storage is still to be mounted
+                deployment.backup_marker.touch()
     except BaseException:
         clear(directory)
         raise

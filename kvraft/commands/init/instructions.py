@@ -168,6 +168,9 @@ class Instructions:
         else:
             yield f"  Files:  mount separate storage at {directory} on all nodes. Otherwise"
             yield "          copy that directory from every node to another site regularly."
+            if not deployment.uses_systemd:
+                yield "  Marker: backups start after you then run this on each node:"
+                yield f"          truncate -s 0 {shlex.quote(str(deployment.backup_marker))}"
 
     def _steps(self, processes: Sequence[Process], *commands: str) -> Iterator[str]:
         """Yields how to start `processes`, and then to run kvctl's `commands`."""

@@ -360,6 +360,19 @@ def test_the_id_of_a_cell_that_was_set_aside_is_not_reused(tmp_path: Path) -> No
     assert "kvctl cell add 2 b:7002" in init(directory, "--add=cell", "b").output
 
 
+def test_a_mount_point_for_backups_is_marked_only_after_its_storage_is_mounted(tmp_path: Path) -> None:
+    output = init(
+        tmp_path / "chat", "a", "b", "c", "--no-systemd", f"--backup-directory={tmp_path}/a b"
+    ).output
+    assert list((tmp_path / "a b").iterdir()) == []
+    assert f"truncate -s 0 '{tmp_path}/a b/.chat.location'" in output
+
+
+def test_the_backup_directory_of_a_local_cluster_is_marked(tmp_path: Path) -> None:
+    init(tmp_path / "chat", *LOCAL)
+    assert (tmp_path / "chat/backups/.chat.location").exists()
+
+
 def test_only_the_nodes_need_the_backup_directory(tmp_path: Path) -> None:
     (tmp_path / "mnt").touch()
     flags = "--no-systemd", f"--backup-directory={tmp_path}/mnt/backups"
