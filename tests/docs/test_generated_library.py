@@ -18,6 +18,10 @@ def test_the_generated_modules_are_current() -> None:
     assert stored == result_types.files() | sync_services.files(), "run `make protos docs`"
 
 
+def test_the_docstring_of_a_result_names_its_methods_instead_of_the_rpc() -> None:
+    assert [path.name for path in GENERATED if "Response from" in path.read_text()] == []
+
+
 @pytest.mark.needs("git")
 def test_git_knows_which_modules_are_generated() -> None:
     command = ["git", "ls-files", ":(attr:linguist-generated)*.py"]
@@ -32,6 +36,8 @@ def test_git_knows_which_modules_are_generated() -> None:
         (Result("Token", omit="secret"), "Token has no secret"),
         (Result("Token", defaults_from="notes"), "Token has no notes"),
         (Result("Page", "ListCellsResponse"), "add CellStatus to result_table.py"),
+        (Result("Pushed", "PushToken"), "Pushed.token may be a secret"),
+        (Result("Token", public="secret"), "Token has no secret"),
     ],
 )
 def test_a_wrong_entry_is_refused(monkeypatch: pytest.MonkeyPatch, entry: Entry, problem: str) -> None:

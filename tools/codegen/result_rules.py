@@ -38,6 +38,8 @@ class Result(Entry):
 
     optional: str = ""
     """The fields that are None if they are not set."""
+    public: str = ""
+    """The fields that may be printed, although their names are those of secrets."""
     defaults_from: str = ""
     """The first field with a default, by its Python name. A field that is added after a release needs one."""
     compare_defaults: bool = True

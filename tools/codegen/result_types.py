@@ -41,6 +41,9 @@ _SCALARS = {
     FieldDescriptor.TYPE_STRING: ("str", '""'),
 }
 """The Python type and the zero of each scalar that is not an integer."""
+_SECRET = re.compile(r"secret|passw|credential|jwt|(token|_key|hash)(e?s)?$")
+_PUBLIC = re.compile(r"(next_)?page_token|identity_key")
+"""The names of strings and bytes that may hold a secret, and the exceptions."""
 
 
 @dataclass(frozen=True)
@@ -168,13 +171,26 @@ def _to_message(message: Any, fields: list[_Field]) -> str:
 def _fields(entry: Result, message: Any) -> list[_Field]:
     declared = message.fields_by_name
     names = list(dict.fromkeys([*(each.name for each in message.fields), *entry.computed]))
-    _check_names(entry, [*entry.optional.split(), *entry.renamed], names)
+    _check_names(entry, [*entry.optional.split(), *entry.public.split(), *entry.renamed], names)
+    for name in _selected(entry, names):
+        if name in declared and name not in entry.public.split() and _may_be_secret(declared[name]):
+            raise LookupError(
+                f"result_table.py: {entry.name}.{name} may be a secret, and would appear in reprs and in "
+                "kvctl's JSON. Name it in `omit=` or `public=`"
+            )
     fields = {name: _field(entry, name, declared.get(name)) for name in _selected(entry, names)}
     renamed = {f"`{name}`": f"`{each.name}`" for name, each in fields.items()}
     return [
         replace(each, doc=re.sub(r"`\w+`", lambda name: renamed.get(name[0], name[0]), each.doc))
         for each in fields.values()
     ]
+
+
+def _may_be_secret(declared: Any) -> bool:
+    """Returns whether a field has the option `debug_redact`, or is text or bytes with a secret's name."""
+    is_text = declared.type in (FieldDescriptor.TYPE_STRING, FieldDescriptor.TYPE_BYTES)
+    is_suspect = is_text and bool(_SECRET.search(declared.name)) and not _PUBLIC.fullmatch(declared.name)
+    return is_suspect or declared.GetOptions().debug_redact
 
 
 def _field(entry: Result, name: str, declared: Any) -> _Field:
@@ -380,7 +396,7 @@ def _class_doc(entry: Result, message: Any) -> str:
     if methods := _methods_by_result()[entry.name]:
         *others, last = (f"`{each}`" for each in methods)
         listed = f"{', '.join(others)} and {last}" if others else last
-        return re.sub(r"^Response from \w+", f"The result of {listed}", doc)
+        return re.sub(r"^Response from (\w+|`.+?`)", f"The result of {listed}", doc)
     return doc
 
 

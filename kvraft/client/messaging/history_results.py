@@ -68,7 +68,7 @@ class ReadMarker:
 
 @dataclass(frozen=True, slots=True)
 class ConversationResult:
-    """Response from `History.conversation`."""
+    """The result of `History.conversation`."""
 
     header: Header
     conversation: Conversation
@@ -111,7 +111,7 @@ class UnreadTotal:
 
 @dataclass(frozen=True, slots=True)
 class ConversationPage:
-    """Response from `History.conversations`."""
+    """The result of `History.conversations`."""
 
     header: Header
     conversations: tuple[Conversation, ...]
@@ -132,7 +132,7 @@ class ConversationPage:
 
 @dataclass(frozen=True, slots=True)
 class HistoryPage:
-    """Response from `History.messages`."""
+    """The result of `History.messages`."""
 
     header: Header
     entries: tuple[HistoryEntry, ...]

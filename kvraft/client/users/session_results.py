@@ -127,7 +127,7 @@ class RegisterDeviceResult:
 
 @dataclass(frozen=True, slots=True)
 class DeviceList:
-    """Response from `Sessions.list_devices`."""
+    """The result of `Sessions.list_devices`."""
 
     header: Header
     devices: tuple[Device, ...]
@@ -176,7 +176,7 @@ class RemoveDeviceResult:
 
 @dataclass(frozen=True, slots=True)
 class OpenSessionResult:
-    """Response from `Sessions.open`."""
+    """The result of `Sessions.open`."""
 
     header: Header
     """Response header with the revision at which the session was opened."""
@@ -207,7 +207,7 @@ class CloseSessionResult:
 
 @dataclass(frozen=True, slots=True)
 class RevokeSessionsResult:
-    """Response from `Sessions.revoke`."""
+    """The result of `Sessions.revoke`."""
 
     header: Header
     """Response header with the revision of the revocation."""
