@@ -35,6 +35,7 @@ PROBE_S = 2.0
 """The timeout of the small request that tells a slow link or a lost connection from a hung bucket."""
 BACKOFF_S_MIN, BACKOFF_S_MAX = 0.1, 1.0
 _UPLOAD_BYTES_PER_S_MIN = _SMALL_BYTES = 64 << 10
+_PAGE_NAMES = 1_000
 _PARTS_AT_ONCE, _PART_RETRIES = 2, 30
 _SIGNATURE_LIFETIME = timedelta(minutes=15)
 """obstore retries a request with its first signature."""
@@ -75,7 +76,8 @@ class Bucket:
         """The size of the upload that has shown the link to be slow, or None if it is not."""
 
     def listing(self, prefix: str = "") -> dict[str, int]:
-        """Returns the names and sizes of the objects in a folder, and below it."""
+        """Returns the names and sizes of the objects in a folder, and below it. Each page is requested by the
+        last name, because a continuation token of SeaweedFS 4.09 can skip the rest."""
         sizes, retries = dict[str, int](), _Retries(self._responds)
         while True:
             with retries.attempt():
@@ -84,7 +86,10 @@ class Bucket:
                     if each["path"] not in sizes:
                         sizes[each["path"]] = each["size"]
                         retries.note_progress()
-                return sizes
+                        if len(sizes) % _PAGE_NAMES == 0:
+                            break
+                else:
+                    return sizes
 
     def folders(self) -> list[str]:
         """Returns the folders at the top."""

@@ -66,6 +66,8 @@ class Bucket(ThreadingHTTPServer):
         """Of the link that all requests share; 0: unlimited."""
         self.is_locked = self.forbids_deletion = self.forbids_writes = self.has_expired_token = False
         self.page_keys = 1_000
+        self.has_wrong_tokens = False
+        """Whether a continuation token leads to an empty page, as one of SeaweedFS 4.09 can."""
         self.fault: Callable[[str], str | None] = lambda _: None
         """Takes a request's method and target. Returns a key of `ERRORS`; "hang" or "reset", which happen in
         place of the request; or "lose", "cut" or "stall", which affect its response, the last two halfway."""
@@ -230,6 +232,8 @@ class _Handler(BaseHTTPRequestHandler):
         prefix, objects = query.get("prefix", ""), self.server.objects
         after, size = query.get("continuation-token") or query.get("start-after", ""), self.server.page_keys
         keys = sorted(key for key in objects if key.startswith(prefix) and key > after)
+        if self.server.has_wrong_tokens and "continuation-token" in query:
+            keys = []
         if "delimiter" in query:
             paths = (key.removeprefix(prefix).partition("/") for key in keys)
             folders = sorted({prefix + folder for folder, slash, _ in paths if slash})

@@ -117,6 +117,16 @@ def test_a_listing_resumes_after_its_last_name(bucket: Bucket, store: archive.St
     assert bucket.requests["GET"] == 7 + 6
 
 
+def test_a_long_listing_is_complete_if_continuation_tokens_are_wrong(
+    bucket: Bucket, store: archive.Store
+) -> None:
+    sizes = {f"cell0/history/{number:04}": 0 for number in range(2_001)}
+    bucket.objects = {f"chat.archive/{name}": b"" for name in sizes}
+    bucket.has_wrong_tokens = True
+    assert store.listing("cell0") == sizes
+    assert bucket.requests["GET"] == 3
+
+
 @pytest.mark.parametrize("fault", TRANSIENT)
 def test_each_single_request_is_retried(bucket: Bucket, store: archive.Store, fault: str) -> None:
     fail(bucket, "PUT", fault)
