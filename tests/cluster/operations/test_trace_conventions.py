@@ -73,7 +73,9 @@ def test_a_missing_lease_is_no_error_of_the_node(spans: list[Span]) -> None:
 
 
 def test_the_span_of_a_call_has_the_required_attributes(spans: list[Span]) -> None:
-    for span in (each for each in spans if "/" in each.name):
+    calls = [each for each in spans if "/" in each.name]
+    assert {each.origin for each in calls} == {"client", "node 1"}
+    for span in calls:
         assert span.attributes[RPC_SYSTEM_NAME] == "grpc"
         assert span.attributes[RPC_METHOD] == span.name
         assert span.attributes[SERVER_ADDRESS] == "127.0.0.1"
