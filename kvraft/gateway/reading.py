@@ -25,6 +25,7 @@ from google.protobuf.message import Message
 
 from kvraft.api import request_limits
 from kvraft.api.limits import NUMBER_MAX, REQUEST_DEPTH_MAX
+from kvraft.client.errors import FieldViolation, InvalidArgument
 from kvraft.proxy.parsing import check_json, checked, invalid, is_cheap_json, off_loop
 from kvraft.v1 import kv_pb2
 
@@ -133,8 +134,9 @@ def _object(pairs: list[tuple[str, object]]) -> dict[str, object]:
 _parse = json.JSONDecoder(object_pairs_hook=_object).decode
 
 
-def _check(message: Descriptor, found: object, name: str, depth: int = 0) -> None:
-    """Raises InvalidArgument unless it is an object with fields of a message. Drops reserved names."""
+def _check(message: Descriptor, found: object, name: str, depth: int = 0, path: str = "") -> None:
+    """Raises InvalidArgument unless it is an object with fields of a message. Drops reserved names. `path`
+    precedes the names of its fields in an error."""
     if not isinstance(found, dict):
         raise invalid(f"{name} is not a JSON object")
     if depth == REQUEST_DEPTH_MAX:
@@ -149,16 +151,22 @@ def _check(message: Descriptor, found: object, name: str, depth: int = 0) -> Non
         if field.name in known:
             raise invalid(f"{message.name} has {field.name} twice")
         known.add(field.name)
-        for part in value if field.is_repeated and isinstance(value, list) else [value]:
-            _check_value(field, part, depth)
+        is_list = field.is_repeated and isinstance(value, list)
+        for index, part in enumerate(value if is_list else [value]):
+            _check_value(field, part, depth, f"{path}{field.name}{f'[{index}]' if is_list else ''}.")
+    if message is kv_pb2.DeleteRangeRequest.DESCRIPTOR and found.get("range") is None:
+        # During an upgrade, a node of 0.9.0 would delete every key.
+        problem = "is not set; to delete every key, set it to an empty range"
+        violations = (FieldViolation(f"{path}range", problem),)
+        raise InvalidArgument(f"{path}range {problem}", reason="INVALID_ARGUMENT", violations=violations)
 
 
-def _check_value(field: FieldDescriptor, value: object, depth: int) -> None:
+def _check_value(field: FieldDescriptor, value: object, depth: int, path: str) -> None:
     """Raises InvalidArgument for what protobuf would pass over."""
     if value is None:
         return
     if field.message_type is not None and has_fields(field.message_type):
-        _check(field.message_type, value, field.name, depth + 1)
+        _check(field.message_type, value, field.name, depth + 1, path)
     elif field.message_type is not None and isinstance(value, str) and len(value) > _WELL_KNOWN_LENGTH_MAX:
         raise invalid(f"{field.name} is longer than {_WELL_KNOWN_LENGTH_MAX} characters")
     elif field.type == FieldDescriptor.TYPE_BYTES and isinstance(value, str) and not _BASE64.fullmatch(value):

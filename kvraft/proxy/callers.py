@@ -43,6 +43,7 @@ from kvraft.v1 import (
     cluster_pb2,
     common_pb2,
     kv_pb2,
+    lease_pb2,
     message_pb2,
     pipeline_pb2,
     push_pb2,
@@ -343,6 +344,8 @@ class Service(Caller):
         for name in path:
             response = getattr(response, name)
         _fill_header(header, result.revision, response.header)
+        if isinstance(response, lease_pb2.GrantLeaseResponse):  # a node of 0.9.0 leaves it out
+            response.lease.create_revision = result.revision
         return response  # type: ignore[no-any-return]
 
     async def _send(self, attempts: Attempts, method: Method[Message], request: Message) -> Message:

@@ -21,12 +21,15 @@ from kvraft.v1 import cluster_pb2, kv_pb2, message_pb2
         (kv_pb2.DeleteRangeRequest(), '{"range": {"prefx": "bm9uZQ=="}}'),
         (kv_pb2.DeleteRangeRequest(), '{"range": ""}'),
         (kv_pb2.DeleteRangeRequest(), '{"range": []}'),
+        (kv_pb2.DeleteRangeRequest(), '{"range": null}'),
         (kv_pb2.DeleteRangeRequest(), '{"range": {"prefix": "ключ"}}'),
         (kv_pb2.DeleteRangeRequest(), '{"range": {"prefix": "!!!!"}}'),
+        (kv_pb2.DeleteRangeRequest(), "{}"),
         (kv_pb2.DeleteRangeRequest(), "[]"),
         (kv_pb2.DeleteRangeRequest(), "null"),
         (kv_pb2.DeleteRangeRequest(), '{"range": {"prefix": "YQ=="}, "range": {}}'),
         (kv_pb2.TxnRequest(), '{"success": [{"deleteRange": {"range": ""}}]}'),
+        (kv_pb2.TxnRequest(), '{"success": [{"deleteRange": {}}]}'),
         (kv_pb2.TxnRequest(), '{"success": [""]}'),
         (kv_pb2.TxnRequest(), '{"success": {}}'),
         (message_pb2.ReceiveMessagesRequest(), '{"commands": [{"attach": ""}]}'),
@@ -54,7 +57,6 @@ def test_json_nesting_depth_is_limited() -> None:
 
 def test_empty_range_object_is_kept_as_a_set_field() -> None:
     assert read('{"range": {}}', kv_pb2.DeleteRangeRequest()).HasField("range")
-    assert not read('{"range": null}', kv_pb2.DeleteRangeRequest()).HasField("range"), "a node refuses it"
 
 
 @pytest.mark.parametrize("text", ["_-8=", "+/8=", "_-8", "/+8"])

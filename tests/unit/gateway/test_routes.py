@@ -108,6 +108,8 @@ def test_unmatched_route_returns_the_allowed_methods() -> None:
         ("POST", "/v1/messages", b"", b"[" * 10_000, "not JSON"),
         ("POST", "/v1/messages", b"", b'{"ttl": "1 day"}', "ttl"),
         ("POST", "/v1/messages", b"", b'{"mesage": {}}', "mesage"),
+        ("DELETE", "/v1/keys", b"", b"", "range is not set"),
+        ("DELETE", "/v1/keys", b"limit=7", b"", "range is not set"),
     ],
 )
 def test_invalid_rest_request_names_the_problem(

@@ -20,8 +20,10 @@ from kvraft.machine.users.queues import queues
 from kvraft.rpc.auth import logout, token_clock
 from kvraft.rpc.batching.unary_batches import UnaryBatches
 from kvraft.rpc.commands.writes import COMMANDS
+from kvraft.rpc.kv import kv_responses
 from kvraft.rpc.registry import client_services
 from kvraft.v1.kv_pb2 import PutRequest
+from kvraft.v1.lease_pb2 import GrantLeaseRequest
 from kvraft.v1.pipeline_pb2 import PipelineError
 from tests.support.fakes.servers import needs_nghttp2
 from tests.unit.rpc.auth.test_end_users import NOW_S
@@ -139,3 +141,16 @@ def test_a_refusal_of_the_hook_has_its_retry_delay_in_a_pipeline() -> None:
     error = PipelineError(reason="TIME_NOT_AHEAD")
     refused_sends.report(RequestError(Reason.RATE_LIMITED, "too fast", retry_after_ms=300), error)
     assert (error.reason, error.retry_after_ms) == ("RATE_LIMITED", 300)
+
+
+def test_a_gateway_completes_a_lease_from_a_node_of_0_9_0(monkeypatch: pytest.MonkeyPatch) -> None:
+    """The chart replaces gateways and nodes at the same time."""
+    of_result = kv_responses.of_result
+    monkeypatch.setattr(kv_responses, "of_result", lambda request, result, _: of_result(request, result, 0))
+
+    async def story() -> None:
+        async with secured_port() as port, AsyncExitStack() as stack:
+            granted = await callers.Rest(port, stack).call(GrantLeaseRequest(ttl_ms=60_000), ADMIN)
+            assert granted.lease.create_revision == granted.header.revision > 0
+
+    asyncio.run(story())
