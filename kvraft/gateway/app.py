@@ -34,7 +34,7 @@ from kvraft.gateway.tickets import Tickets
 from kvraft.proxy.auth_check import AuthCheck
 from kvraft.proxy.backend import Backend
 from kvraft.proxy.budget import Budget
-from kvraft.proxy.policy import read_policy
+from kvraft.proxy.policy import Policy, read_policy
 from kvraft.proxy.problems import Problem, stopping
 from kvraft.proxy.web import STOP_GRACE_S, links_of
 from kvraft.transport.limits import HEADERS_MAX, TOO_MANY_HEADERS
@@ -220,9 +220,9 @@ def _handshake_refusal(scope: Scope, origins: Collection[str]) -> Problem | None
     return origin_refusal(scope, origins)
 
 
-def application(settings: GatewaySettings) -> Gateway:
-    """Returns what serves HTTP. Raises ValueError, TlsError."""
-    policy = read_policy(settings.policy_file)
+def application(settings: GatewaySettings, policy: Policy | None = None) -> Gateway:
+    """Returns what serves HTTP, by default with the policy in its file. Raises ValueError, TlsError."""
+    policy = policy or read_policy(settings.policy_file)
     cached = [prefix.encode() for prefix in settings.cached]
     backend = Backend(
         settings.endpoints, settings.tls, settings.timeout_s, policy, cached, insecure=settings.insecure

@@ -40,10 +40,15 @@ def gateway(*, check: bool, **flags: Any) -> None:
         from kvraft.gateway.app import application
         from kvraft.gateway.capacity import WhenFull
         from kvraft.gateway.workers import Sockets, become_worker, send_heartbeats, supervise
+        from kvraft.proxy.policy import read_policy
         from kvraft.proxy.web_server import serve
     except ModuleNotFoundError as error:
         refuse_missing_extra(error, "gateway")
-    settings, inherited = become_worker() or (read_flags_or_refuse(GatewaySettings, flags), None)
+    settings, policy, inherited = become_worker() or (
+        read_flags_or_refuse(GatewaySettings, flags),
+        None,
+        None,
+    )
     if settings.stop_at_eof and inherited is None and not check:
         signals.stop_at_eof()
     begin(settings)
@@ -54,7 +59,8 @@ def gateway(*, check: bool, **flags: Any) -> None:
     )
     try:
         WatchedFiles(settings.server_tls)  # the parent checks everything, so that an error is printed once
-        app = application(of_worker)
+        policy = policy or read_policy(settings.policy_file)
+        app = application(of_worker, policy)
         if check:
             for notice in settings.notices:
                 click.echo(notice, err=True)
@@ -72,7 +78,7 @@ def gateway(*, check: bool, **flags: Any) -> None:
         structlog.get_logger(__name__).warning(notice)
     app.check_config = lambda: settings.check_reload(read_flags(GatewaySettings, flags))
     if settings.workers > 1 and inherited is None:
-        sys.exit(supervise(settings, sockets, app.reload_problem))
+        sys.exit(supervise(settings, policy, sockets, app.reload_problem))
     app.metrics_socket = sockets.metrics
     if inherited is not None:
         app.on_started = send_heartbeats

@@ -30,6 +30,7 @@ from kvraft.gateway.settings import GatewaySettings
 from kvraft.process import exit_codes, reload_socket, signals
 from kvraft.process.supervisor import Supervisor
 from kvraft.process.tasks import until_set
+from kvraft.proxy.policy import Policy, read_policy
 from kvraft.proxy.web import STOP_GRACE_S
 
 RESTART_S = 1.0
@@ -43,7 +44,7 @@ _STOP_S = 2 * STOP_GRACE_S + 2
 _BACKLOG = 1_024
 _SOCKETS = "KVRAFT_WORKER_SOCKETS"
 _SETTINGS = "KVRAFT_WORKER_SETTINGS"
-"""Has the settings that the parent validated. The file may have changed when a worker is replaced."""
+"""Has the settings and the policy that the parent validated, because their files may have changed since."""
 
 _log = structlog.get_logger(__name__)
 
@@ -55,16 +56,16 @@ class Sockets(NamedTuple):
     metrics: socket.socket | None
 
 
-def become_worker() -> tuple[GatewaySettings, Sockets] | None:
-    """Ties this process to its parent, and returns its settings and sockets, or None if it is no worker."""
+def become_worker() -> tuple[GatewaySettings, Policy, Sockets] | None:
+    """Ties this process to its parent, and returns what it inherits, or None if it is no worker."""
     descriptors = os.environ.pop(_SOCKETS, "").split()
     if not descriptors:
         return None
     signals.ignore_repeats()  # terminals and systemd signal the workers too
     threading.Thread(target=_exit_with_parent, name="kvraft-parent", daemon=True).start()
     clients, *metrics = (socket.socket(fileno=int(each)) for each in descriptors)
-    settings = pickle.loads(base64.b64decode(os.environ.pop(_SETTINGS)))  # noqa: S301 - from the parent
-    return settings, Sockets(clients, metrics[0] if metrics else None)
+    settings, policy = pickle.loads(base64.b64decode(os.environ.pop(_SETTINGS)))  # noqa: S301 - from the parent
+    return settings, policy, Sockets(clients, metrics[0] if metrics else None)
 
 
 def _exit_with_parent() -> None:
@@ -104,17 +105,23 @@ async def _kill_if_hung(
         process.kill()
 
 
-def supervise(settings: GatewaySettings, sockets: Sockets, reload_problem: Callable[[], str | None]) -> int:
+def supervise(
+    settings: GatewaySettings, policy: Policy, sockets: Sockets, reload_problem: Callable[[], str | None]
+) -> int:
     """Runs workers until a signal stops them, and returns the exit code. `reload_problem` returns why the
     workers cannot reload, if so. Raises OSError."""
-    return asyncio.run(_Parent(settings, sockets, reload_problem).run())
+    return asyncio.run(_Parent(settings, policy, sockets, reload_problem).run())
 
 
 class _Parent:
     def __init__(
-        self, settings: GatewaySettings, sockets: Sockets, reload_problem: Callable[[], str | None]
+        self,
+        settings: GatewaySettings,
+        policy: Policy,
+        sockets: Sockets,
+        reload_problem: Callable[[], str | None],
     ) -> None:
-        self._sockets, self._reload_problem = sockets, reload_problem
+        self._policy, self._sockets, self._reload_problem = policy, sockets, reload_problem
         self._settings = replace(settings, sources={}, notices=())
         self._started = [asyncio.Event() for _ in range(settings.workers)]
         self._address = sockets.clients.getsockname()
@@ -132,7 +139,7 @@ class _Parent:
     async def run(self) -> int:
         loop, count = asyncio.get_running_loop(), len(self._started)
         signals.on_stop(lambda: loop.call_soon_threadsafe(self._stopped.set))
-        signals.on_reload(lambda: loop.call_soon_threadsafe(self._signal, signal.SIGHUP))
+        signals.on_reload(lambda: loop.call_soon_threadsafe(self._reload))
         self._listening = {index: self._listen() for index in range(count)}
         async with reload_socket.listening(self._reload), asyncio.TaskGroup() as tasks:
             keepers = [tasks.create_task(self._keep_running(index)) for index in range(count)]
@@ -158,6 +165,9 @@ class _Parent:
             await self._stopped.wait()
 
     def _reload(self) -> str | None:
+        """Makes the present and future workers use the files as they are now. Returns the problem, if any."""
+        with suppress(ValueError):  # each worker logs it, and keeps its policy too
+            self._policy = read_policy(self._settings.policy_file)
         self._signal(signal.SIGHUP)
         return self._reload_problem()
 
@@ -226,7 +236,8 @@ class _Parent:
                 metrics = stack.enter_context(socket.create_server((worker_metrics.HOST, 0)))
                 self._metrics_ports[index] = metrics.getsockname()[1]
                 descriptors.append(metrics.fileno())
-            settings = base64.b64encode(pickle.dumps(self._settings)).decode()
+            validated = self._settings, replace(self._policy, sources={})
+            settings = base64.b64encode(pickle.dumps(validated)).decode()
             return await asyncio.create_subprocess_exec(
                 sys.executable,
                 *sys.orig_argv[1:],

@@ -158,16 +158,28 @@ def test_the_port_of_another_gateway_with_workers_is_refused(tmp_path: Path) -> 
 
 
 def test_the_others_take_over_while_a_worker_cannot_start(tmp_path: Path) -> None:
-    log, policy, (port,) = tmp_path / "log", tmp_path / "policy.toml", free_ports(1)
-    policy.write_text("")
-    with running(log, port, f"--policy-file={policy}", "--timeout=0.1") as gateway:
+    log, secret, (port,) = tmp_path / "log", tmp_path / "secret", free_ports(1)
+    secret.write_text(valid := "whsec_" + "A" * 32)
+    with running(log, port, "--hook-url=http://127.0.0.1:1/", f"--hook-secret-file={secret}") as gateway:
         wait_for_workers(gateway, log)
-        policy.write_text("broken")
+        until(lambda: log.read_text().count("listening") == 2, "both workers serve")
+        secret.write_text("broken")
         os.kill(worker_pids(log)[0], signal.SIGKILL)
         until(lambda: "exit_code=2" in log.read_text(), "the replacement fails")
-        policy.write_text('methods = ["Put"]')
+        secret.write_text(valid)
         assert statuses(gateway, "/livez") == {200}
-        until(lambda: gateway.ask("GET", "/v1/keys/a").status == 403, "a later replacement serves")
+        until(lambda: log.read_text().count("listening") == 3, "a later replacement serves")
+
+
+def test_a_replaced_worker_has_the_policy_of_the_others(tmp_path: Path) -> None:
+    log, policy, (port,) = tmp_path / "log", tmp_path / "policy.toml", free_ports(1)
+    policy.write_text('methods = ["Put"]')
+    with running(log, port, f"--policy-file={policy}", "--timeout=0.1") as gateway:
+        until(lambda: log.read_text().count("listening") == 2, "both workers serve")
+        policy.write_text("")
+        os.kill(worker_pids(log)[0], signal.SIGKILL)
+        until(lambda: log.read_text().count("listening") == 3, "the replacement serves")
+        assert statuses(gateway, "/v1/keys/a") == {403}
 
 
 def test_a_replaced_worker_has_the_settings_that_were_validated(tmp_path: Path) -> None:

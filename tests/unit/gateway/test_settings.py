@@ -31,7 +31,7 @@ def check(tmp_path, monkeypatch):
 def settings(check, monkeypatch):
     """Returns the settings with which a gateway would start."""
     built = []
-    monkeypatch.setattr(app, "application", built.append)
+    monkeypatch.setattr(app, "application", lambda settings, _policy: built.append(settings))
 
     def settings(text, *flags, **variables):
         result = check(text, *flags, **variables)
