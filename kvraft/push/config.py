@@ -11,7 +11,7 @@ from cryptography.hazmat.primitives.asymmetric import ec, rsa
 from kvraft.api import removed, text_files
 from kvraft.config import reader, values
 from kvraft.config.clients import ClientSettings
-from kvraft.config.reader import BaseSettings, Found, Place
+from kvraft.config.reader import BaseSettings, Found, Keys, Place
 from kvraft.config.values import BOOLEAN, SECRET_FILE, ConfigError, ExplainedError, Kind, matching
 from kvraft.push import keys
 
@@ -151,6 +151,12 @@ class Config(ClientSettings):
     """Omit muted chats from the badge."""
     providers: Annotated[Mapping[str, ProviderConfig], _PROVIDERS] = field(default_factory=dict)
     """By the name with which devices set their tokens."""
+
+    @classmethod
+    def ignored_variables(cls, environment: Mapping[str, str], in_file: Keys, in_flags: Keys) -> Keys:
+        """Also ignores kvctl's variables if the file has endpoints. In another cluster, the worker would take
+        the notifications of an app that its providers do not serve."""
+        return super().ignored_variables({} if "endpoints" in in_file else environment, in_file, in_flags)
 
     def check(self) -> None:
         """Also refuses a worker without providers."""

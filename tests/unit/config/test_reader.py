@@ -160,8 +160,15 @@ def test_an_operators_token_does_not_replace_a_push_workers(site: Site) -> None:
     for name in ("own", "operator"):
         site.file.with_name(name).touch()
     variables = {"KVRAFT_ENDPOINTS": "a:1", "KVRAFT_TOKEN_FILE": str(site.file.with_name("operator"))}
-    assert site.load(PushConfig, 'token_file = "own"\n', variables).token_file.name == "own"
-    assert site.load(PushConfig, "", variables).token_file.name == "operator"
+    for own, expected in (('token_file = "own"\n', "own"), ("", "operator")):
+        site.file.write_text(own + PROVIDER)
+        assert reader.load(PushConfig, site.file, variables, {}).token_file.name == expected
+
+
+def test_an_operators_shell_does_not_move_a_push_worker_to_another_cluster(site: Site) -> None:
+    variables = {"KVRAFT_ENDPOINTS": "production:7001", "KVRAFT_TOKEN_FILE": str(site.file)}
+    config = site.load(PushConfig, "", variables)
+    assert (config.endpoints, config.token_file) == ("127.0.0.1:1", None)
 
 
 def test_every_class_of_settings_has_keys() -> None:
