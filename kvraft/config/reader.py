@@ -168,15 +168,12 @@ class Found:
 
     def read_table(self, table: Mapping[str, object], place: Place) -> None:
         """Reads the keys of a TOML table, in any letter case."""
-        for name, value in table.items():
-            key = name.lower()
-            if key in self.sources:
-                raise ConfigError(f"{place / name} repeats {self.sources[key]}; keep only one")
+        for key, (value, source) in entries(table, place).items():
             if key not in self._declared and key not in self._removed:
                 close = get_close_matches(key, self._declared, n=1)
                 hint = f"did you mean {close[0]}?" if close else f"valid keys are {', '.join(self._declared)}"
-                raise ConfigError(f"{place / name} is an unknown key; {hint}")
-            self.read(key, value, place / name)
+                raise ConfigError(f"{source} is an unknown key; {hint}")
+            self.read(key, value, source)
 
     def read(self, key: str, value: object, source: Place | str) -> None:
         """Reads one value, which overrides an earlier one."""
@@ -213,6 +210,27 @@ class Found:
         settings = cls(**values, sources=self.sources, notices=tuple(self._notices))
         settings.check()
         return settings
+
+
+def read_file(file: Path) -> tuple[dict[str, Any], Place]:
+    """Returns the table of a TOML file, and its place. Raises ConfigError."""
+    try:
+        text = text_files.read_settings(file)
+        return text_files.parse_toml(text), Place(file, text)
+    except OSError as error:
+        raise ConfigError(f"{file}: cannot be read: {error.strerror}") from None
+    except ValueError as error:
+        raise ConfigError(f"{file}: {error}") from None
+
+
+def entries(table: Mapping[str, Any], place: Place) -> dict[str, tuple[Any, Place]]:
+    """Returns each value and its place, by its key in lower case. Raises ConfigError for a repeated key."""
+    found: dict[str, tuple[Any, Place]] = {}
+    for name, value in table.items():
+        if (key := name.lower()) in found:
+            raise ConfigError(f"{place / name} repeats {found[key][1]}; keep only one")
+        found[key] = value, place / name
+    return found
 
 
 def parse_value(kind: Kind, value: Any, source: Place | str) -> Any:
@@ -255,13 +273,8 @@ def load(
     ConfigError."""
     found = Found(cls)
     if file is not None:
-        try:
-            table = text_files.parse_toml(text := text_files.read_settings(file))
-        except OSError as error:
-            raise ConfigError(f"{file}: cannot be read: {error.strerror}") from None
-        except ValueError as error:
-            raise ConfigError(f"{file}: {error}") from None
-        found.read_table(table, Place(file, text, file.parent if cls.PATHS_START_AT_FILE else Path()))
+        table, place = read_file(file)
+        found.read_table(table, replace(place, directory=file.parent) if cls.PATHS_START_AT_FILE else place)
     # Unknown names that begin with KVRAFT_ are no error: Kubernetes defines KVRAFT_PORT for a service called
     # kvraft, and the other processes have their own.
     ignored = cls.ignored_variables(environment, found.values.keys(), flags.keys())

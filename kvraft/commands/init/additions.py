@@ -34,6 +34,9 @@ from kvraft.commands.init.deployment import (
     PushWorker,
     endpoints_of,
 )
+from kvraft.config import reader
+from kvraft.config.settings import KEYS
+from kvraft.config.values import ADDRESS
 from kvraft.tls.authority import Authorities, edit_file, hosts_of, node_directory
 from kvraft.tls.files import TlsFiles
 
@@ -42,6 +45,11 @@ _NODE_ADDRESSES = "node-addresses"
 """The file that distinguishes a former node from a load balancer, after its subdirectory is deleted."""
 PUSH_PRINCIPAL = "push-worker"
 """Also the name of its role."""
+_CHECKED = {
+    **{key: KEYS[key] for key in ("node_id", "cell", "join", "initial_members", "ops_address")},
+    **dict.fromkeys(("listen", "metrics_address"), ADDRESS),
+}
+"""The kinds of the settings that identify a process. Its machine checks the others, which may name files."""
 
 
 class Existing:
@@ -289,10 +297,15 @@ def _reading(file: Path) -> Iterator[None]:
 
 
 def read_toml(file: Path) -> dict[str, Any]:
-    """Returns a configuration, with the current names of its keys. Raises ValueError, OSError."""
-    with _reading(file):
-        table = text_files.parse_toml(text_files.read_settings(file))
-    return {key.lower(): value for key, value in table.items()}
+    """Returns the values of a configuration as they are written, by keys in lower case. Raises ValueError."""
+    settings = {}
+    for key, (value, place) in reader.entries(*reader.read_file(file)).items():
+        if key in _CHECKED:
+            reader.parse_value(_CHECKED[key], value, place)
+        settings[key] = value
+    if members := settings.get("initial_members"):
+        settings["initial_members"] = [{key.lower(): each[key] for key in each} for each in members]
+    return settings
 
 
 def effective_settings(directory: Path) -> dict[str, Any]:
@@ -301,6 +314,8 @@ def effective_settings(directory: Path) -> dict[str, Any]:
     for file in filter(Path.exists, (directory / "node.env", directory / "media.env")):
         overrides = variables.settings_in(variables.read(file))
         overrides.pop("initial_members", None)  # the restore of 0.9.0 also wrote the list to kvraft.toml
+        for key in overrides.keys() & _CHECKED:
+            reader.parse_value(_CHECKED[key], overrides[key], f"{file}: {reader.environment_variable(key)}")
         settings |= overrides
     return settings
 
@@ -343,8 +358,7 @@ def _read_gateway(file: Path) -> Gateway:
 def _read_push_worker(file: Path, *, uses_systemd: bool) -> PushWorker:
     """Reads a worker. Its host is empty or a wildcard, unless it serves metrics at an IP address."""
     address = read_toml(file).get("metrics_address")
-    with _reading(file):
-        host, port = ("", 0) if address is None else parse_address(address)
+    host, port = ("", 0) if address is None else parse_address(address)
     return PushWorker(
         directory=file.parent,
         address=Address(host, 0),

@@ -593,3 +593,33 @@ def test_init_prints_no_warning_of_a_library(tmp_path: Path) -> None:
     command = [sys.executable, "-m", "kvraft", "init", tmp_path / "chat", "a", "b", "c"]
     ran = subprocess.run(command, capture_output=True, text=True, check=True)
     assert "Warning" not in ran.stderr
+
+
+@pytest.mark.parametrize(
+    ("name", "line", "problem"),
+    [
+        ("node1/kvraft.toml", 'join = "s3cr3t"', "line 1: join must be"),
+        ("node1/kvraft.toml", 'cell = "s3cr3t"', "line 1: cell must be"),
+        ("node1/kvraft.toml", 'DATA_DIR = "/s3cr3t"', "data_dir repeats"),
+        ("node1/node.env", "KVRAFT_JOIN=s3cr3t", "KVRAFT_JOIN must be"),
+        ("gateway/gateway.toml", "listen = 443", "line 1: listen must be"),
+    ],
+)
+def test_an_invalid_setting_is_refused_with_its_place_and_without_its_value(
+    tmp_path: Path, name: str, line: str, problem: str
+) -> None:
+    assert init(tmp_path / "chat", "10.0.0.1").exit_code == 0
+    file = tmp_path / "chat" / name
+    others = re.sub(rf"(?m)^{line.split(maxsplit=1)[0]} = .*\n", "", file.read_text())
+    file.write_text(f"{line}\n{others}")
+    output = init(tmp_path / "chat", "--add=gateway", "10.0.0.9").output
+    assert output.startswith(f"kvraft: {file}: ")
+    assert problem in output
+    assert "s3cr3t" not in output
+
+
+def test_the_keys_of_a_member_may_be_in_any_letter_case(tmp_path: Path) -> None:
+    assert init(tmp_path / "chat", "10.0.0.1").exit_code == 0
+    file = tmp_path / "chat/node1/kvraft.toml"
+    file.write_text(file.read_text().replace("{ id =", "{ ID ="))
+    assert init(tmp_path / "chat", "--add=gateway", "10.0.0.9").exit_code == 0
