@@ -120,8 +120,8 @@ class Target:
 
     @property
     def settings(self) -> dict[str, Any]:
-        """Its configuration, with a node's variables applied."""
-        return self.config | (variables.settings_in(self.variables) if self.kind is NODE else {})
+        """Its configuration, with its variables applied."""
+        return self.config | variables.settings_in(self.variables)
 
     @property
     def config_path(self) -> str:

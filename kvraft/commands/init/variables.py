@@ -41,7 +41,7 @@ def parse(text: str, source: str) -> dict[str, str]:
 
 
 def settings_in(variables: Mapping[str, str]) -> dict[str, str]:
-    """Returns a node's settings among its variables, by their keys."""
+    """Returns a process's settings among its variables, by their keys."""
     return {
         name.removeprefix(_PREFIX).lower(): value
         for name, value in variables.items()

@@ -146,3 +146,9 @@ def test_the_dependencies_are_those_of_the_release(new: Workstation, network: Ne
     new.apply("--wheels", new.wheels(changed={"constraints.txt": "obstore==0.12.1\n"}))
     for host in (*NODES, GATEWAY):
         assert any(network[host].path("/opt/kvraft").glob("lib/*/*/obstore-0.12.1.dist-info"))
+
+
+def test_a_gateway_is_probed_at_the_address_of_its_variables(new: Workstation) -> None:
+    new.edit("gateway/gateway.toml", ":443", ":8443")
+    new.append("gateway/gateway.env", "KVRAFT_LISTEN=[::]:443")
+    assert "The processes are ready" in new.apply("--wheels", new.wheels())
