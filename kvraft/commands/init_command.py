@@ -281,11 +281,12 @@ def _run_restore(directory: str, what: str, flags: dict[str, Any]) -> None:
         if "--dry-run" in passed:
             raise ValueError("put --dry-run before `--`")
         run = _restore if flags["source"] is None else _restore_from
-        click.echo(run(_directory(directory), _hosts(words[:count]), what, passed, flags))
+        result = run(_directory(directory), _hosts(words[:count]), what, passed, flags)
     except (RefusedError, ValueError, OSError) as error:
         refuse(f"{error}\nNo data was replaced.")
     except FailedError as error:
         refuse(str(error), exit_codes.UNEXPECTED)
+    click.echo(result)
 
 
 def _restore(shown: Path, hosts: list[Address], what: str, passed: list[str], flags: dict[str, Any]) -> str:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import re
 import sys
 from collections.abc import Callable, Sequence
@@ -104,6 +105,8 @@ class LocalNode:
 
     def __init__(self, node: Node, founders: Sequence[Node]) -> None:
         self.node = node
+        if names := os.environ.keys() & {"KVRAFT_DATA_DIR", "KVRAFT_CELL", *_MEMBERSHIP}:
+            raise ValueError(f"{min(names)} overrides each node's {NODE.config}; set it there, and unset it")
         if not (data := Path(settings_of(node).get("data_dir", "")).expanduser()).is_absolute():
             raise ValueError(f"{node.directory / NODE.config} needs an absolute data_dir")
         self.setup = restore.Setup(

@@ -85,7 +85,8 @@ def _stage(cells: _Cells, flags: list[str], tokens: Mapping[Path, str], report: 
     with ExitStack() as undo:
         for directory, token in tokens.items():
             if (pending := directory / _PENDING).exists():  # the present data may need it
-                pending.rename(directory / f"{_PENDING}-{_timestamp()}")
+                kept = pending.rename(directory / f"{_PENDING}-{_timestamp()}")
+                undo.callback(kept.rename, pending)
             edit_file(pending, token.encode())
             undo.callback(pending.unlink)
         for member in (each for members in cells.values() for each in members if each.is_running):
@@ -119,12 +120,12 @@ def _replace(cells: _Cells, cluster_ids: Mapping[int, str], roles: Sequence[Path
         for directory in roles:
             with changing(directory):
                 _replace_token(directory, replaced)
-    except FailedError as error:
+    except (FailedError, KeyboardInterrupt) as error:
         advice = [f"The restore is incomplete. Earlier data that was moved is in {replaced} on its node."]
         for pending in filter(Path.exists, (each / _PENDING for each in roles)):
             advice.append(f"{pending.with_name('token')} is unchanged; the restored data needs {pending}.")
         advice.append("Correct the cause, and run this command again.")
-        raise FailedError("\n".join([str(error), *advice])) from None
+        raise FailedError("\n".join([str(error) or "interrupted", *advice])) from None
 
 
 def _replace_token(directory: Path, replaced: str) -> None:

@@ -2,13 +2,18 @@
 
 from __future__ import annotations
 
+import errno
 import os
 from pathlib import Path
 
+import click
 import pytest
+from click.testing import CliRunner
 
+from kvraft.commands.apply import readiness
 from kvraft.commands.apply.agent import restore
 from kvraft.commands.apply.agent.system import System
+from kvraft.commands.main import main
 from tests.unit.commands.apply.machines import FIRST_CLUSTER, RESTORED_CLUSTER, Network
 from tests.unit.commands.apply.test_changes import QUIET, add_node
 from tests.unit.commands.apply.workstation import NODES, Workstation, kvraft
@@ -178,3 +183,50 @@ def test_a_restore_replaces_only_the_nodes_own_files(tmp_path: Path) -> None:
     restore.swap(System(), node, "replaced-1", is_staged=True)
     found = {str(each.relative_to(tmp_path)) for each in tmp_path.rglob("*") if each.is_file()}
     assert found == {*restored, *others, *(f"replaced-1/{each}" for each in ("FORMAT", *own))}
+
+
+def test_an_interrupt_after_the_swap_names_the_pending_tokens(
+    installed: Workstation, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def interrupt(*_: object) -> None:
+        raise KeyboardInterrupt
+
+    monkeypatch.setattr(readiness, "wait_for_cluster_id", interrupt)
+    assert f"needs {installed.chat}/admin/token.restored" in run(installed, exit_code=1)
+
+
+def test_a_refused_second_run_leaves_the_tokens_of_the_first(
+    installed: Workstation, network: Network
+) -> None:
+    network[NODES[2]].reported_cluster = FIRST_CLUSTER
+    run(installed, exit_code=1)
+    pending = tokens(installed, "token.restored")
+    network[NODES[0]].broken["--data-dir"] = 5, "the disk is full"
+    run(installed, exit_code=2)
+    assert tokens(installed, "token.restored") == pending
+
+
+def test_a_lost_report_does_not_deny_the_restore(
+    installed: Workstation, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    echo = click.echo
+
+    def echo_to_closed_pipe(text: str, **options: bool) -> None:
+        if "All tokens were revoked" in text:
+            raise BrokenPipeError(errno.EPIPE, "Broken pipe")
+        echo(text, **options)
+
+    monkeypatch.setattr(click, "echo", echo_to_closed_pipe)
+    result = CliRunner().invoke(main, ["init", str(installed.chat), "--restore=latest"])
+    assert result.exit_code != 2
+    assert "No data was replaced" not in result.output
+
+
+@pytest.mark.parametrize("variable", ["KVRAFT_DATA_DIR", "KVRAFT_NODE_ID", "KVRAFT_CELL"])
+def test_without_systemd_a_variable_that_overrides_one_node_is_refused(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, variable: str
+) -> None:
+    """`kvraft serve` in the same shell would not use the restored data."""
+    kvraft("init", tmp_path / "chat", "localhost")
+    monkeypatch.setenv(variable, "2")
+    assert f"{variable} overrides" in kvraft("init", tmp_path / "chat", "--restore=latest", exit_code=2)
