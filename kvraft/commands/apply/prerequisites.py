@@ -180,7 +180,10 @@ class Prerequisites:
         if plan.writes or plan.removals or plan.needs_restart(build):
             changes = {each: plan.encoded(each) for each in plan.writes} | dict.fromkeys(plan.removals)
             changes[target.config_path] = base64.b64encode(target.config_text.encode()).decode()
-            plan.call(checks.validate, build, target.check_arguments, target.variables, changes)
+            try:
+                plan.call(checks.validate, build, target.check_arguments, target.variables, changes)
+            except MachineError as error:
+                raise MachineError(target.with_places(str(error))) from None
             plan.call(checks.check_public, _foreign_files(plan), plan.groups)
 
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import hashlib
+import re
 import shlex
 from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass, replace
@@ -120,8 +121,21 @@ class Target:
 
     @property
     def settings(self) -> dict[str, Any]:
-        """Its configuration, with its variables applied."""
-        return self.config | variables.settings_in(self.variables)
+        """Its configuration, with its variables and a gateway's flags applied."""
+        flags = self.variables.get("FLAGS", "") if self.kind is GATEWAY else ""
+        return self.config | variables.settings_in(self.variables) | variables.settings_in_flags(flags)
+
+    def with_places(self, problem: str) -> str:
+        """Adds the file and line to each variable that a check's error names."""
+        places: dict[str, str] = {}
+        for source in (each.source for each in self.files.values()):
+            if source is not None and _is_environment(self.kind, source):
+                places |= variables.places(source)
+        return re.sub(
+            r"environment variable (\w+)",
+            lambda found: f"{places[found[1]]}: {found[1]}" if found[1] in places else found[0],
+            problem,
+        )
 
     @property
     def config_path(self) -> str:

@@ -9,7 +9,8 @@ from __future__ import annotations
 
 import re
 import shlex
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
+from itertools import pairwise
 from pathlib import Path
 
 from kvraft.api import text_files
@@ -28,16 +29,12 @@ def read(file: Path) -> dict[str, str]:
 def parse(text: str, source: str) -> dict[str, str]:
     """Returns the variables that systemd would set. Raises ValueError with the number of the first line that
     is refused, but never with its contents, which may be secret."""
-    variables = {}
-    for number, line in enumerate(re.split(r"\r\n?|\n", text), 1):
-        if _IGNORED.fullmatch(line):
-            continue
-        try:
-            name, value = _assignment(line.strip(" \t"))
-        except ValueError as error:
-            raise ValueError(f"{source}, line {number}: {error}") from None
-        variables[name] = value
-    return variables
+    return {name: value for name, value, _ in _assignments(text, source)}
+
+
+def places(file: Path) -> dict[str, str]:
+    """Returns the file and line that set each variable. Raises ValueError, OSError."""
+    return {name: place for name, _, place in _assignments(text_files.read_settings(file), str(file))}
 
 
 def settings_in(variables: Mapping[str, str]) -> dict[str, str]:
@@ -47,6 +44,29 @@ def settings_in(variables: Mapping[str, str]) -> dict[str, str]:
         for name, value in variables.items()
         if name.startswith(_PREFIX) and name.isupper()
     }
+
+
+def settings_in_flags(flags: str) -> dict[str, str]:
+    """Returns the settings that a gateway's FLAGS give a value, by their keys."""
+    settings = {}
+    for word, following in pairwise([*shlex.split(flags), "--"]):
+        name, has_value, value = word.partition("=")
+        if name.startswith("--") and (has_value or not following.startswith("--")):
+            settings[name.removeprefix("--").replace("-", "_")] = value if has_value else following
+    return settings
+
+
+def _assignments(text: str, source: str) -> Iterator[tuple[str, str, str]]:
+    """Yields the name, the value and the place of each assignment. Raises ValueError."""
+    for number, line in enumerate(re.split(r"\r\n?|\n", text), 1):
+        if _IGNORED.fullmatch(line):
+            continue
+        place = f"{source}, line {number}"
+        try:
+            name, value = _assignment(line.strip(" \t"))
+        except ValueError as error:
+            raise ValueError(f"{place}: {error}") from None
+        yield name, value, place
 
 
 def _assignment(line: str) -> tuple[str, str]:

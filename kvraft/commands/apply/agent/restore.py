@@ -37,8 +37,11 @@ def check(system: System, node: Setup) -> None:
     """Raises MachineError if the node could not start with its configuration, or its data cannot be moved."""
     _configured(system, node, "config", "check")
     for name in _PARTS:
-        if (_data(system, node) / name).is_mount():
-            raise MachineError(f"{node['data_directory']}/{name} is a mount point, so it cannot be replaced")
+        part = _data(system, node) / name
+        if part.is_mount() or part.is_symlink():
+            raise MachineError(
+                f"{node['data_directory']}/{name} is a mount point or a link, so it cannot be replaced"
+            )
 
 
 def is_in_use(system: System, node: Setup) -> bool:

@@ -90,8 +90,8 @@ def test_the_variables_that_only_a_machine_has_are_validated(
 
 
 def test_a_setting_in_media_env_is_validated(installed: Workstation) -> None:
-    (installed.chat / "node1/media.env").write_text("KVRAFT_SLOW_CALL_MS=soon\n")
-    assert "KVRAFT_SLOW_CALL_MS" in installed.refused()
+    (installed.chat / "node1/media.env").write_text("# slow calls\nKVRAFT_SLOW_CALL_MS=soon\n")
+    assert "node1/media.env, line 2: KVRAFT_SLOW_CALL_MS must be" in installed.refused()
 
 
 def test_a_data_directory_in_a_variable_does_not_leave_the_data_behind(installed: Workstation) -> None:
@@ -151,4 +151,11 @@ def test_the_dependencies_are_those_of_the_release(new: Workstation, network: Ne
 def test_a_gateway_is_probed_at_the_address_of_its_variables(new: Workstation) -> None:
     new.edit("gateway/gateway.toml", ":443", ":8443")
     new.append("gateway/gateway.env", "KVRAFT_LISTEN=[::]:443")
+    assert "The processes are ready" in new.apply("--wheels", new.wheels())
+
+
+@pytest.mark.parametrize("flag", ["--listen [::]:443", "--listen=[::]:443"])
+def test_a_gateway_is_probed_at_the_address_of_its_flags(new: Workstation, flag: str) -> None:
+    new.edit("gateway/gateway.toml", ":443", ":8443")
+    new.edit("gateway/gateway.env", "FLAGS=", f"FLAGS=--sse-online {flag} ")
     assert "The processes are ready" in new.apply("--wheels", new.wheels())

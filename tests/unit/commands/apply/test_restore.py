@@ -133,6 +133,12 @@ def test_unreachable_empty_and_outdated_machines_are_refused(
     assert f"node3 ({NODES[2]}): the machine has no node yet" in output
 
 
+def test_a_log_that_is_linked_to_another_disk_is_refused(installed: Workstation, network: Network) -> None:
+    log = network[NODES[1]].path("/var/lib/kvraft/log")
+    log.symlink_to(log.rename(network[NODES[1]].path("/fast-disk")))
+    assert "/var/lib/kvraft/log is a mount point or a link" in refused(installed, network)
+
+
 def test_a_node_that_runs_with_other_data_is_refused(installed: Workstation, network: Network) -> None:
     network[NODES[1]].add_drop_in("Environment=KVRAFT_DATA_DIR=/srv/later")  # it has not restarted since
     assert "running, but not with the data in /srv/later" in refused(installed, network)
