@@ -8,7 +8,7 @@ from dataclasses import dataclass
 from typing import NamedTuple, TypeVar
 
 from kvraft.backup.errors import BackupError
-from kvraft.client import auth as client_auth
+from kvraft.client import grants as client_grants
 from kvraft.machine.users.auth import issuers, rbac
 from kvraft.machine.users.core import keys
 from kvraft.rpc.auth import jwks
@@ -193,7 +193,7 @@ def changes(old: Access, new: Access) -> Iterator[Change]:
         ]
         for verb, grant in _differences(had, role.grants):
             widens = verb == "gains" and any(_beyond([grant], each) for each in limits)
-            yield Change(f"{subject} {verb} {str(client_auth.Grant.of(grant))!r}", widens)
+            yield Change(f"{subject} {verb} {str(client_grants.Grant.of(grant))!r}", widens)
     for last in _updated(old.principals, new.principals):
         subject, first = f"principal {last.name!r}", old.principals[last.name]
         for verb, name in _differences(first.roles, last.roles):
