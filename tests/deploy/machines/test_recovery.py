@@ -23,6 +23,14 @@ def start(deployment: Deployment, *addresses: str) -> None:
         deployment.operator.type(f"ssh {each} sudo systemctl start --no-block kvraft")
 
 
+def reseed(deployment: Deployment) -> None:
+    """Follows the page, which repeats the comparison until the node has caught up."""
+    steps = deployment.operator.read(RECOVERY, "Reseeding")
+    steps.before("log verify")
+    eventually(lambda: deployment.operator.check("kvctl log verify | grep 'states are equal'"), PATIENCE_S)
+    steps.finish()
+
+
 def replace_the_token(deployment: Deployment) -> None:
     deployment.await_restored_nodes()
     assert "CREDENTIALS_INVALID" in deployment.operator.refusal("kvctl status --check")
@@ -40,13 +48,13 @@ def test_a_failed_node_is_started_and_reseeded(deployment: Deployment) -> None:
             operator.quote(RECOVERY, "Failed node", "kvraft apply")
         with load.phase("reseeding on the same disk", PAUSE_MAX_S):
             operator.follow(RECOVERY, "Moving data aside")
-            operator.follow(RECOVERY, "Reseeding")
+            reseed(deployment)
         with load.phase("reseeding on a new disk", PAUSE_MAX_S):
             machine.shut_down()
             machine.add_data_disk()
             boot(machine)
             operator.read(RECOVERY, "Moving data aside").through("systemctl stop")
-            operator.follow(RECOVERY, "Reseeding")
+            reseed(deployment)
         operator.quote(DAMAGE, "Detection", "kvctl scrub")
         load.stop()
         deployment.verify(load)
