@@ -9,8 +9,14 @@ from collections.abc import Iterator
 import pytest
 import structlog
 
-from kvraft.config.values import LogFormat, LogLevel
-from kvraft.process.logs import LINES_PER_MINUTE, LogRateLimiter, configure_logs, set_log_level
+from kvraft.process.logs import (
+    LINES_PER_MINUTE,
+    LogFormat,
+    LogLevel,
+    LogRateLimiter,
+    configure_logs,
+    set_log_level,
+)
 
 SECRET = "what-a-client-stored"
 
