@@ -475,7 +475,7 @@ def test_a_logout_is_archived_at_once_and_a_rehearsal_finds_a_damaged_file(tmp_p
     folder = tmp_path / "backups"
     folder.mkdir()
     lost = Lost(folder, tmp_path / "key", "", None)
-    old = Cluster(tmp_path / "old", nodes=1, auth=True, flags=archiving(tmp_path, folder)[:2])
+    old = Cluster(tmp_path / "old", nodes=1, auth=True, flags=archiving(tmp_path, folder)[:3])
 
     async def has(pattern: str, count: int) -> None:
         async def has_them() -> bool:
