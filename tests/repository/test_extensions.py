@@ -21,6 +21,7 @@ COPIED = (
         "README.md",
         "LICENSE",
         "tools/packaging/build_hook.py",
+        "tools/packaging/constraints.txt",
         "tools/packaging/cores.py",
         "tools/packaging/extensions.py",
     ),

@@ -115,8 +115,10 @@ def test_no_test_searches_for_programs() -> None:
         *(f"deploy/kube/{name}.py" for name in ("cluster", "images")),
         "deploy/lab/preparation.py",
         *(f"deploy/machines/{name}.py" for name in ("file_server", "manual", "site", "test_scaling")),
+        "deploy/machines/test_own_setups.py",
         "deploy/image.py",
         "docs/console_pictures.py",
+        "docs/systemd_hosts.py",
         *(f"docs/{name}.py" for name in ("test_messenger_webkit", "webkit_window")),  # the system's Python
         "faults/powerloss/strace.py",
         "repository/test_makefile.py",  # only make, which needs no mark
