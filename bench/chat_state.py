@@ -22,6 +22,7 @@ from typing import Any
 from bench.node import DEVICE, Node
 from kvraft.api.digest import MASK, row_hash
 from kvraft.machine import features
+from kvraft.machine.keys import timer_key
 from kvraft.machine.machine import Machine
 from kvraft.machine.users import due
 from kvraft.machine.users.core import keys, timers
@@ -89,7 +90,7 @@ class Template:
                 (owner + key, value) for key, value in zip(parts[:end:2], parts[1:end:2], strict=True)
             )
             timer_keys += [
-                timers.key(due_ms, kind, owner + key)
+                timer_key(due_ms, kind, owner + key)
                 for (due_ms, kind, _), key in zip(self._timers, parts[end:], strict=True)
             ]
         yield from ((key, keys.NO_ROW) for key in sorted(timer_keys))

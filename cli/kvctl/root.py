@@ -20,6 +20,8 @@ TOPICS = {
         "del": "delete.delete",
         "ls": "list.list_",
         "cas": "cas.cas",
+        "incr": "incr.incr",
+        "touch": "touch.touch",
         "txn": "txn.txn",
         "watch": "watch.watch",
         "export": "export.export",

@@ -27,6 +27,8 @@ STREAM_WATCHES_MAX = 1_000
 """Maximum watches per stream."""
 NODE_WATCHES_MAX = 100_000
 """Maximum watched ranges per node."""
+KEY_TTL_MS_MAX = 3_660 * DAY_MS
+"""Maximum TTL of a key."""
 LEASE_TTL_MS_MIN = 1_000
 """Minimum lease TTL."""
 LEASE_TTL_MS_MAX = 366 * DAY_MS

@@ -240,6 +240,24 @@ class Reason(ReasonRow):
         "NOT_FOUND", "lease {subject} does not exist or has expired", "grant a new lease", number=4
     )
     LEASE_EXISTS = _row("ALREADY_EXISTS", "lease {subject} already exists", "choose another ID", number=5)
+    KEY_NOT_FOUND = _row(
+        "NOT_FOUND", "the key does not exist, so it has no expiry to keep", "create it with a TTL", number=10
+    )
+    KEY_HAS_LEASE = _row(
+        "FAILED_PRECONDITION",
+        "the key expires with lease {subject}",
+        "renew the lease, or write the key with a TTL",
+        number=11,
+    )
+    NOT_A_COUNTER = _row(
+        "FAILED_PRECONDITION",
+        "the key's value is not a signed 64-bit number in decimal",
+        "use another key, or delete this one",
+        number=12,
+    )
+    COUNTER_OVERFLOW = _row(
+        "FAILED_PRECONDITION", "the sum does not fit a signed 64-bit number", "reset the counter", number=13
+    )
 
     # --- users, devices, sessions ---------------------------------------------------------------
 

@@ -164,7 +164,9 @@ from kvraft.client.kv.results import CompareAndSetResult as CompareAndSetResult
 from kvraft.client.kv.results import CountResult as CountResult
 from kvraft.client.kv.results import DeleteRangeResult as DeleteRangeResult
 from kvraft.client.kv.results import DeleteResult as DeleteResult
+from kvraft.client.kv.results import IncrementResult as IncrementResult
 from kvraft.client.kv.results import RangePage as RangePage
+from kvraft.client.kv.results import TouchResult as TouchResult
 from kvraft.client.media.results import AdoptMediaStoreResult as AdoptMediaStoreResult
 from kvraft.client.media.results import DeleteMediaResult as DeleteMediaResult
 from kvraft.client.media.results import MediaFile as MediaFile
@@ -412,6 +414,7 @@ __all__ = [
     "HistoryEntry",
     "HistoryPage",
     "HoldResult",
+    "IncrementResult",
     "InternalError",
     "InvalidArgument",
     "Issuer",
@@ -567,6 +570,7 @@ __all__ = [
     "TakenPrekey",
     "TlsFiles",
     "Token",
+    "TouchResult",
     "Txn",
     "TxnOperation",
     "TxnOperationResult",

@@ -33,7 +33,7 @@ Rule = Callable[[Any, str], Any]
 """From a value and what it is called to the value in its plain form. Raises TypeError, ValueError."""
 _Function = Callable[..., Any]
 
-_UINT64_MAX = 2**64 - 1
+_INT64_MAX, _UINT64_MAX = 2**63 - 1, 2**64 - 1
 _ANYTHING = frozenset({Any, object})
 _PLAIN_MAX = 64
 
@@ -175,6 +175,8 @@ def _parameter_rule(annotation: Any, parameter: inspect.Parameter) -> Rule:
     """Returns the rule of the annotation, with a shortcut for the most frequent values."""
     rule = _rule(annotation)
     may_be_infinite = parameter.name == "wait_s"
+    if parameter.name == "delta":
+        return _signed_int
 
     def check(value: Any, where: str) -> Any:
         if type(value) is annotation and (annotation is bytes or (annotation is str and value.isascii())):
@@ -237,15 +239,19 @@ def _str(value: object, where: str) -> str:
     return value
 
 
-def _int(value: object, where: str) -> int:
+def _signed_int(value: object, where: str) -> int:
+    return _int(value, where, -_INT64_MAX - 1, _INT64_MAX)
+
+
+def _int(value: object, where: str, least: int = 0, most: int = _UINT64_MAX) -> int:
     if isinstance(value, bool):
         raise _wrong(where, value, "an int")
     try:
         number = operator.index(value)  # type: ignore[arg-type]
     except TypeError:
         raise _wrong(where, value, "an int") from None
-    if not 0 <= number <= _UINT64_MAX:
-        raise ValueError(f"{where} is {number}: expected 0 to {_UINT64_MAX}")
+    if not least <= number <= most:
+        raise ValueError(f"{where} is {number}: expected {least} to {most}")
     return number
 
 

@@ -23,7 +23,9 @@ NAMES = {
         "CountResult",
         "DeleteRangeResult",
         "DeleteResult",
+        "IncrementResult",
         "RangePage",
+        "TouchResult",
     ),
     "media.results": ("AdoptMediaStoreResult", "DeleteMediaResult", "MediaFile", "MediaPage", "MediaResult"),
     "messaging.change_results": (

@@ -7,6 +7,7 @@ and is imported when it is used.
 from __future__ import annotations
 
 from dataclasses import dataclass
+from datetime import UTC, datetime
 
 from kvraft.v1 import common_pb2, kv_pb2
 
@@ -47,6 +48,8 @@ class KeyValue:
     """Number of writes since the key was created, starting at 1."""
     lease_id: int = 0
     """ID of the lease to which the key is attached (0: no lease)."""
+    expire_time: datetime | None = None
+    """When the key expires, or None if it has no TTL."""
 
     @classmethod
     def of(cls, message: kv_pb2.KeyValue) -> KeyValue:
@@ -57,6 +60,7 @@ class KeyValue:
             message.mod_revision,
             message.version,
             message.lease_id,
+            message.expire_time.ToDatetime(UTC) if message.HasField("expire_time") else None,
         )
 
 

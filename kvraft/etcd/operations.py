@@ -28,16 +28,21 @@ class Translation(NamedTuple):
 
 
 async def put(request: rpc_pb2.PutRequest, read_set: ReadSet) -> Translation:
-    """Translates a Put. kvraft lacks `ignore_value` and `ignore_lease`, so they read the key first. Raises
-    KvraftError, EtcdError."""
+    """Translates a Put. `ignore_value` and `ignore_lease` read the key first, and the latter also keeps a
+    deadline. Raises KvraftError, EtcdError."""
     check_put(request)
-    value, lease_id = request.value, to_unsigned(request.lease)
+    value, lease_id, keeps_deadline = request.value, to_unsigned(request.lease), False
     if request.ignore_value or request.ignore_lease:
         kv = await read_set.key(request.key)
         value = read_set.rewritten(kv.value) if request.ignore_value else value
         lease_id = kv.lease_id if request.ignore_lease else lease_id
+        keeps_deadline = request.ignore_lease and kv.HasField("expire_time")
     query = kv_pb2.PutRequest(
-        key=request.key, value=value, lease_id=lease_id, return_previous=request.prev_kv
+        key=request.key,
+        value=value,
+        lease_id=lease_id,
+        keep_expiry=keeps_deadline,
+        return_previous=request.prev_kv,
     )
 
     def respond(results: Results) -> rpc_pb2.ResponseOp:

@@ -45,6 +45,9 @@ async def write(call: GatewayCall, request: Request, asked: Any) -> Message:
         swap.delete = True
     else:
         swap.value, swap.lease_id = asked.value, asked.lease_id
+        swap.keep_expiry = asked.keep_expiry
+        if asked.HasField("ttl"):
+            swap.ttl.CopyFrom(asked.ttl)
     response = await call.invoke(swap)
     assert isinstance(response, kv_pb2.CompareAndSetResponse)
     if not response.succeeded:

@@ -13,6 +13,8 @@ http:
     - {selector: kvraft.v1.KvService.DeleteRange, delete: "/v1/keys"}
     - {selector: kvraft.v1.KvService.CompactRevisions, post: "/v1/keys:compactRevisions", body: "*"}
     - {selector: kvraft.v1.KvService.CompareAndSet, post: "/v1/keys:compareAndSet", body: "*"}
+    - {selector: kvraft.v1.KvService.Touch, post: "/v1/keys:touch", body: "*"}
+    - {selector: kvraft.v1.KvService.Increment, post: "/v1/keys:increment", body: "*"}
     - {selector: kvraft.v1.KvService.BatchWrite, post: "/v1/keys:batchWrite", body: "*"}
     - {selector: kvraft.v1.KvService.Txn, post: "/v1/keys:txn", body: "*"}
 

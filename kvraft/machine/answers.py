@@ -24,6 +24,7 @@ from kvraft.machine.results import (
     Failed,
     GetResult,
     GrantLeaseResult,
+    IncrementResult,
     ListResult,
     PutResult,
     RangeResult,
@@ -31,6 +32,7 @@ from kvraft.machine.results import (
     RenewLeasesResult,
     Result,
     RevokeLeaseResult,
+    TouchResult,
     TxnOperationResult,
     TxnResult,
     UserDataResult,
@@ -91,6 +93,12 @@ def _fill(stored: StoredAnswer, answer: Answer) -> None:
         case PutResult(previous=previous):
             stored.put.SetInParent()
             _fill_record(stored.put, previous)
+        case IncrementResult(value=value, expire_ms=expire_ms):
+            increment = stored.increment
+            increment.value, increment.expire_ms = value, expire_ms
+        case TouchResult(record=record):
+            stored.touch.SetInParent()
+            _fill_record(stored.touch, record)
         case SendResult(packed=packed):
             stored.send = packed
         case UserDataResult(kind=kind, response=response):
@@ -169,7 +177,9 @@ def _fill_txn(stored: StoredAnswer.Txn, txn: TxnResult) -> None:
 def _fill_record(stored: _WithRecord | StoredAnswer.Row, record: KvRecord | None) -> None:
     if record is not None:
         into = stored.record
-        into.value, into.create_revision, into.mod_revision, into.version, into.lease_id = record
+        into.value, into.create_revision, into.mod_revision, into.version, into.lease_id, into.expire_ms = (
+            record
+        )
 
 
 def _answer(stored: StoredAnswer) -> Answer:
@@ -186,6 +196,10 @@ def _result(stored: StoredAnswer) -> Result:
             return DeleteRangeResult(stored.delete_range.deleted, stored.delete_range.more)
         case "compare_and_set":
             return CompareAndSetResult(stored.compare_and_set.succeeded, _record(stored.compare_and_set))
+        case "touch":
+            return TouchResult(_record(stored.touch))
+        case "increment":
+            return IncrementResult(stored.increment.value, stored.increment.expire_ms)
         case "batch_write":
             return BatchWriteResult(tuple(stored.batch_write.existed))
         case "txn":
@@ -241,5 +255,10 @@ def _record(stored: _WithRecord) -> KvRecord | None:
 
 def _kv_record(record: StoredAnswer.Record) -> KvRecord:
     return KvRecord(
-        record.value, record.create_revision, record.mod_revision, record.version, record.lease_id
+        record.value,
+        record.create_revision,
+        record.mod_revision,
+        record.version,
+        record.lease_id,
+        record.expire_ms,
     )

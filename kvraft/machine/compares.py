@@ -33,7 +33,7 @@ class TooManyKeysError(Exception):
 
 def holds(space: KvSpace, compare: command_pb2.TxnCommand.Compare) -> bool:
     """Returns whether a comparison is true for its key. Raises TooMuchWorkError, UnknownCommandError."""
-    record = kv.get(space.state, compare.start)
+    record = kv.get(space.state, compare.start, space.clock_ms)
     space.spend(of_row(None if record is None else record.value))
     return _condition(compare)(record)
 
@@ -44,8 +44,10 @@ def holds_in_range(space: KvSpace, compare: command_pb2.TxnCommand.Compare) -> G
     every, condition, count = True, None, 0
     # Counted to the end even when one does not hold: whether a range is too large must depend on its keys
     # alone.
-    for found in kv.scan_in_steps(space.state, compare.start, compare.end, COMPARED_KEYS_MAX + 1):
+    for found, skipped_work in kv.scan_in_steps(space, compare.start, compare.end, COMPARED_KEYS_MAX + 1):
         before = space.work
+        if skipped_work:
+            space.spend(skipped_work)
         for _, record in found:
             count += 1
             if count > COMPARED_KEYS_MAX:

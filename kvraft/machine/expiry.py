@@ -22,8 +22,8 @@ def apply(
     removed_bytes: int,
     reads_slowly: bool,
 ) -> Generator[int, None, bool]:
-    """Ends the expired leases, clients, messages and deduplication records, in steps. Returns whether that
-    takes a revision. `removed_bytes`: what the earlier commands of the entry have removed."""
+    """Ends the expired leases, clients, keys, messages and deduplication records, in steps. Returns whether
+    that takes a revision. `removed_bytes`: what the earlier commands of the entry have removed."""
     state, clock_ms = users.state, users.clock_ms
     if command.user_data:
         # The estimate itself reads a page for each queue.

@@ -26,8 +26,9 @@ cdef enum:
     ChangeEvent_kind=1, ChangeEvent_revision=2, ChangeEvent_time=3, ChangeEvent_message=4
     ChangeEvent_erased_user_id=5, ChangeEvent_has_history=7, ChangeEvent_blocked=8
     ChangeEvent_content_removed=9, ChangeEvent_redacted=10
-    Command_put=1, Command_list=7, Command_user_data=14, Command_cell=18, Command_client_id=21
-    Command_principal=24, Command_is_operator=25, Command_rights_revision=26, Command_foreign_revision=30
+    Command_put=1, Command_list=7, Command_user_data=14, Command_cell=18, Command_increment=20
+    Command_client_id=21, Command_principal=24, Command_is_operator=25, Command_rights_revision=26
+    Command_foreign_revision=30
     CommandList_commands=1
     ConnectDeviceResponse_results=3, ConnectDeviceResponse_deliveries=4
     ConnectDeviceResponse_Result_id=1, ConnectDeviceResponse_Result_response=2
@@ -45,8 +46,10 @@ cdef enum:
     Effect_Marker_spans=4
     GetResponse_header=1, GetResponse_kv=2
     HistoryEntry_revision=1, HistoryEntry_message=2, HistoryEntry_accept_time=3, HistoryEntry_deleted=4
+    IncrementCommand_key=1, IncrementCommand_delta=2, IncrementCommand_ttl_ms=3
+    IncrementResponse_value=2, IncrementResponse_expire_time=3
     KeyValue_key=1, KeyValue_value=2, KeyValue_create_revision=3, KeyValue_mod_revision=4, KeyValue_version=5
-    KeyValue_lease_id=6
+    KeyValue_lease_id=6, KeyValue_expire_time=7
     LeaseChangesResult_batches=1
     LogEntry_index=1, LogEntry_term=2, LogEntry_kind=3, LogEntry_data=4
     MarkReadRequest_user_id=1, MarkReadRequest_peer_id=2, MarkReadRequest_group_id=3
@@ -66,6 +69,7 @@ cdef enum:
     OutboxEntry_is_urgent=5, OutboxEntry_previous_seq=6
     PipelineResponse_results=3, PipelineResponse_values=4
     PutCommand_key=1, PutCommand_value=2, PutCommand_return_previous=3, PutCommand_lease_id=4
+    PutCommand_ttl_ms=5, PutCommand_keep_expiry=6
     ReadResult_kv=1
     Receipt_user_id=1, Receipt_device_id=2, Receipt_message_ids=3, Receipt_acknowledge_time=4
     ReceiveEvent_attachment_id=1, ReceiveEvent_delivery=3, ReceiveEvent_ack_confirmed=4

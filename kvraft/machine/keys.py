@@ -9,6 +9,7 @@
     03 02 <client> <sequence>  their stored responses
     03 03 <generation 4> <digest 16>   responses by idempotency key
     03 04 ..., 09 ...          rows of a sharded cluster (`shards`)
+    0e <due> <kind 1> <row>    timers, including the deadlines of keys (`users.core.timers`)
 
 Each space is one contiguous range, in which rows sort like the keys that clients gave.
 Numbers are 8 bytes, big-endian.
@@ -42,6 +43,11 @@ _LEASE_KEY = b"\x02\x03"
 _CLIENT, _CLIENT_END = b"\x03\x01", b"\x03\x02"
 _ANSWER = b"\x03\x02"
 _KEYED_ANSWER = b"\x03\x03"
+TIMERS = b"\x0e"
+BACKGROUND = 1 << 63
+"""Added to the deadline of a background timer."""
+KEY_TIMER = b"K"
+"""The kind of timer that deletes an expired key."""
 _GENERATION = struct.Struct(">I")
 _ONE = struct.Struct(">Q")
 _TWO = struct.Struct(">QQ")
@@ -71,6 +77,11 @@ def kv_user_key(row_key: bytes) -> bytes:
 def kv_range(start: bytes, end: bytes) -> tuple[bytes, bytes]:
     """Returns the rows of [start, end); an empty `end` is the end of the space."""
     return KV + start, KV + end if end else _KV_END
+
+
+def timer_key(due_ms: int, kind: bytes, row_key: bytes) -> bytes:
+    """Returns the key of a row's timer."""
+    return TIMERS + due_ms.to_bytes(8) + kind + row_key
 
 
 def prefix_end(prefix: bytes) -> bytes:

@@ -401,7 +401,7 @@ class Machine:
         self, command: Plain, foreign_revision: int, parsed: command_pb2.Command | None
     ) -> Answer | _Pauses:
         """Executes a command as `_execute` would. `parsed` has its foreign rows, if there are any."""
-        space = KvSpace(self._state, self.revision + 1, self._caller)
+        space = KvSpace(self._state, self.revision + 1, self._caller, self.clock_ms)
         if isinstance(command, (Delivery, Confirmation)):
             return self._execute_channel(space, command)
         if self.shards is not None:
@@ -479,7 +479,7 @@ class Machine:
 
     def _execute_owned(self, command: command_pb2.Command, term: int) -> Answer | _Pauses:
         """Executes a parsed command whose shard this cell serves."""
-        space = KvSpace(self._state, self.revision + 1, self._caller)
+        space = KvSpace(self._state, self.revision + 1, self._caller, self.clock_ms)
         changed = False
         result: Result
         match command.WhichOneof("command"):
@@ -494,6 +494,11 @@ class Machine:
                 if isinstance(done, (SendResult, UserDataResult, Failed)):
                     return self._finish_users(users, done)
                 return self._execute_in_steps(users, done)
+            case "increment":
+                result = kv.increment(space, command.increment)
+            case "touch":
+                result = kv.touch(space, command.touch)
+                changed = not isinstance(result, Failed) and result.record is not None
             case "delete":
                 result = kv.delete(space, command.delete)
             case "delete_range":

@@ -45,6 +45,19 @@ class CompareAndSetResult:
 
 
 @dataclass(frozen=True, slots=True)
+class TouchResult:
+    record: KvRecord | None
+    """The key's record with its new deadline; None if the key does not exist."""
+
+
+@dataclass(slots=True)  # a frozen one takes four times as long to create
+class IncrementResult:
+    value: int
+    expire_ms: int
+    """The counter's deadline; 0: none."""
+
+
+@dataclass(frozen=True, slots=True)
 class BatchWriteResult:
     existed: tuple[bool, ...]
     """For each operation, whether its key existed just before it."""
@@ -176,6 +189,8 @@ Result = (
     | DeleteResult
     | DeleteRangeResult
     | CompareAndSetResult
+    | TouchResult
+    | IncrementResult
     | BatchWriteResult
     | TxnResult
     | ListResult
@@ -196,12 +211,12 @@ def returned_bytes(result: Result | TxnOperationResult) -> int:
         return len(result.packed)
     if isinstance(result, UserDataResult):
         return len(result.encoded())
-    if isinstance(result, DoneResult):
+    if isinstance(result, (DoneResult, IncrementResult)):
         return 0
     match result:
         case PutResult(previous=record) | DeleteResult(previous=record):
             return 0 if record is None else len(record.value)
-        case CompareAndSetResult(current=record) | GetResult(record=record):
+        case CompareAndSetResult(current=record) | GetResult(record=record) | TouchResult(record=record):
             return 0 if record is None else len(record.value)
         case TxnResult(results=results):
             return sum(map(returned_bytes, results))

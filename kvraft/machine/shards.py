@@ -48,10 +48,11 @@ OWNERS, DUE = b"\x04", b"\x06"
 """Followed by a slot."""
 
 _SLOT_AT = {0x04: 1, 0x05: 5, 0x06: 1}
-_INDEXED_SLOT_AT = {0x0A: 9, 0x0B: 9, 0x0E: 11, 0x10: 9}
+_INDEXED_SLOT_AT = {0x0A: 9, 0x0B: 9, 0x10: 9}
+_TIMERS, _TIMER_ROW_AT = 0x0E, 10
 _PUSH_FEED, _PUSH_USER_AT = 0x0D, 9
 _CHANGE_FEED = 0x18
-_INDEXES = (CHANNELS, *(bytes((space,)) for space in (*_INDEXED_SLOT_AT, _PUSH_FEED, _CHANGE_FEED)))
+_INDEXES = (CHANNELS, *(bytes((space,)) for space in (*_INDEXED_SLOT_AT, _TIMERS, _PUSH_FEED, _CHANGE_FEED)))
 _MEDIA_STORE = b"\x0f\x00"
 _OF_OWNERS: dict[str, int] = {}
 """A cache."""
@@ -99,6 +100,8 @@ def _of_row_or_index(row_key: bytes) -> int | None:
         return int.from_bytes(row_key[-2:]) // SLOTS_PER_SHARD
     if row_key.startswith(CHANNELS):
         return int.from_bytes(row_key[-2:])
+    if row_key[0] == _TIMERS:
+        return of_row(row_key[_TIMER_ROW_AT:]) if len(row_key) > _TIMER_ROW_AT else None
     at = _INDEXED_SLOT_AT.get(row_key[0])
     return of_row(row_key) if at is None else int.from_bytes(row_key[at : at + 2]) // SLOTS_PER_SHARD
 

@@ -161,7 +161,7 @@ class _Transaction:
         return result
 
     def _get(self, key: bytes) -> GetResult:
-        record = kv.get(self._space.state, key)
+        record = kv.get(self._space.state, key, self._space.clock_ms)
         self._space.spend(of_row(None if record is None else record.value))
         self._charge_response(key, record)
         return GetResult(record)
@@ -172,13 +172,15 @@ class _Transaction:
         returned_max, keys_only = 0 if command.count_only else command.limit, command.keys_only
         # One key beyond the limit shows whether more remain.
         bounds = command.start, command.end, command.limit + 1
-        for rows in kv.scan_in_steps(space.state, *bounds, reverse=command.reverse):
+        for rows, skipped_work in kv.scan_in_steps(space, *bounds, reverse=command.reverse):
             before = space.work
+            if skipped_work:
+                space.spend(skipped_work)
             for key, record in rows:
                 count += 1
                 space.spend(of_row(record.value))
                 if count <= returned_max:
-                    returned = _without_value(record) if keys_only else record
+                    returned = record._replace(value=b"") if keys_only else record
                     self._charge_response(key, returned)
                     found.append((key, returned))
             yield space.work - before
@@ -194,7 +196,3 @@ class _Transaction:
 
 def _too_large(limit: int) -> _RefusedError:
     return _RefusedError(Failed(Reason.RANGE_TOO_LARGE, limit))
-
-
-def _without_value(record: KvRecord) -> KvRecord:
-    return KvRecord(b"", record.create_revision, record.mod_revision, record.version, record.lease_id)

@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Generator
 from typing import TypeVar
 
-from kvraft.machine import keys, leases
+from kvraft.machine import keys
 from kvraft.machine.records import attached_lease
 from kvraft.machine.space import KvSpace
 from kvraft.machine.work import COMMAND_WORK_MAX, UNPAUSED_WORK_MAX
@@ -48,16 +48,8 @@ def undo(space: KvSpace) -> None:
         else:
             assert row is not None, "an absent key was deleted"
             state.delete(row_key, row)
-        _restore_lease(space, keys.kv_user_key(row_key), row, previous)
-
-
-def _restore_lease(space: KvSpace, key: bytes, row: bytes | None, previous: bytes | None) -> None:
-    """Reattaches a key to the lease that it had before a change."""
-    attached_to = 0 if row is None else attached_lease(row)
-    attached_before = 0 if previous is None else attached_lease(previous)
-    if attached_to == attached_before:
-        return
-    if attached_to:
-        leases.detach(space.state, attached_to, key)
-    if attached_before:
-        leases.attach(space.state, attached_before, key)
+        space.move_timer(row_key, row, previous)
+        attached_to = 0 if row is None else attached_lease(row)
+        attached_before = 0 if previous is None else attached_lease(previous)
+        if attached_to != attached_before:
+            space.reattach(keys.kv_user_key(row_key), attached_to, attached_before)

@@ -51,6 +51,16 @@ class KvServiceStub:
                 request_serializer=kvraft_dot_v1_dot_kv__pb2.CompareAndSetRequest.SerializeToString,
                 response_deserializer=kvraft_dot_v1_dot_kv__pb2.CompareAndSetResponse.FromString,
                 _registered_method=True)
+        self.Touch = channel.unary_unary(
+                '/kvraft.v1.KvService/Touch',
+                request_serializer=kvraft_dot_v1_dot_kv__pb2.TouchRequest.SerializeToString,
+                response_deserializer=kvraft_dot_v1_dot_kv__pb2.TouchResponse.FromString,
+                _registered_method=True)
+        self.Increment = channel.unary_unary(
+                '/kvraft.v1.KvService/Increment',
+                request_serializer=kvraft_dot_v1_dot_kv__pb2.IncrementRequest.SerializeToString,
+                response_deserializer=kvraft_dot_v1_dot_kv__pb2.IncrementResponse.FromString,
+                _registered_method=True)
         self.BatchWrite = channel.unary_unary(
                 '/kvraft.v1.KvService/BatchWrite',
                 request_serializer=kvraft_dot_v1_dot_kv__pb2.BatchWriteRequest.SerializeToString,
@@ -123,6 +133,24 @@ class KvServiceServicer:
 
     def CompareAndSet(self, request, context):
         """Writes or deletes a key if its modification revision is the expected one.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def Touch(self, request, context):
+        """Gives a key a new deadline and returns it. The key's revisions and version stay, and watches see
+        no event. If the key does not exist, the call succeeds with `kv` unset. A key with a lease fails
+        with reason KEY_HAS_LEASE.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def Increment(self, request, context):
+        """Adds to a value that is a signed 64-bit number in decimal, and returns the sum. A missing key
+        counts as 0. An existing one keeps its deadline or lease. Fails with reason NOT_A_COUNTER or
+        COUNTER_OVERFLOW.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -201,6 +229,16 @@ def add_KvServiceServicer_to_server(servicer, server):
                     servicer.CompareAndSet,
                     request_deserializer=kvraft_dot_v1_dot_kv__pb2.CompareAndSetRequest.FromString,
                     response_serializer=kvraft_dot_v1_dot_kv__pb2.CompareAndSetResponse.SerializeToString,
+            ),
+            'Touch': grpc.unary_unary_rpc_method_handler(
+                    servicer.Touch,
+                    request_deserializer=kvraft_dot_v1_dot_kv__pb2.TouchRequest.FromString,
+                    response_serializer=kvraft_dot_v1_dot_kv__pb2.TouchResponse.SerializeToString,
+            ),
+            'Increment': grpc.unary_unary_rpc_method_handler(
+                    servicer.Increment,
+                    request_deserializer=kvraft_dot_v1_dot_kv__pb2.IncrementRequest.FromString,
+                    response_serializer=kvraft_dot_v1_dot_kv__pb2.IncrementResponse.SerializeToString,
             ),
             'BatchWrite': grpc.unary_unary_rpc_method_handler(
                     servicer.BatchWrite,
@@ -413,6 +451,60 @@ class KvService:
             '/kvraft.v1.KvService/CompareAndSet',
             kvraft_dot_v1_dot_kv__pb2.CompareAndSetRequest.SerializeToString,
             kvraft_dot_v1_dot_kv__pb2.CompareAndSetResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def Touch(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/kvraft.v1.KvService/Touch',
+            kvraft_dot_v1_dot_kv__pb2.TouchRequest.SerializeToString,
+            kvraft_dot_v1_dot_kv__pb2.TouchResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def Increment(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/kvraft.v1.KvService/Increment',
+            kvraft_dot_v1_dot_kv__pb2.IncrementRequest.SerializeToString,
+            kvraft_dot_v1_dot_kv__pb2.IncrementResponse.FromString,
             options,
             channel_credentials,
             insecure,

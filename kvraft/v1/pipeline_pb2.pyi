@@ -42,7 +42,7 @@ class WriteBatch(_message.Message):
     def __init__(self, request_id: _Optional[_Union[_common_pb2.RequestId, _Mapping]] = ..., commands: _Optional[_Iterable[_Union[WriteCommand, _Mapping]]] = ..., allow_partial: _Optional[bool] = ..., allow_interim: _Optional[bool] = ..., tracks_attempts: _Optional[bool] = ...) -> None: ...
 
 class WriteCommand(_message.Message):
-    __slots__ = ("put", "delete", "delete_range", "compare_and_set", "batch_write", "txn", "grant_lease", "revoke_lease", "user_data")
+    __slots__ = ("put", "delete", "delete_range", "compare_and_set", "batch_write", "txn", "grant_lease", "revoke_lease", "user_data", "touch", "increment")
     PUT_FIELD_NUMBER: _ClassVar[int]
     DELETE_FIELD_NUMBER: _ClassVar[int]
     DELETE_RANGE_FIELD_NUMBER: _ClassVar[int]
@@ -52,6 +52,8 @@ class WriteCommand(_message.Message):
     GRANT_LEASE_FIELD_NUMBER: _ClassVar[int]
     REVOKE_LEASE_FIELD_NUMBER: _ClassVar[int]
     USER_DATA_FIELD_NUMBER: _ClassVar[int]
+    TOUCH_FIELD_NUMBER: _ClassVar[int]
+    INCREMENT_FIELD_NUMBER: _ClassVar[int]
     put: _kv_pb2.PutRequest
     delete: _kv_pb2.DeleteRequest
     delete_range: _kv_pb2.DeleteRangeRequest
@@ -61,7 +63,9 @@ class WriteCommand(_message.Message):
     grant_lease: _lease_pb2.GrantLeaseRequest
     revoke_lease: _lease_pb2.RevokeLeaseRequest
     user_data: _user_data_pb2.UserDataCommand
-    def __init__(self, put: _Optional[_Union[_kv_pb2.PutRequest, _Mapping]] = ..., delete: _Optional[_Union[_kv_pb2.DeleteRequest, _Mapping]] = ..., delete_range: _Optional[_Union[_kv_pb2.DeleteRangeRequest, _Mapping]] = ..., compare_and_set: _Optional[_Union[_kv_pb2.CompareAndSetRequest, _Mapping]] = ..., batch_write: _Optional[_Union[_kv_pb2.BatchWriteRequest, _Mapping]] = ..., txn: _Optional[_Union[_kv_pb2.TxnRequest, _Mapping]] = ..., grant_lease: _Optional[_Union[_lease_pb2.GrantLeaseRequest, _Mapping]] = ..., revoke_lease: _Optional[_Union[_lease_pb2.RevokeLeaseRequest, _Mapping]] = ..., user_data: _Optional[_Union[_user_data_pb2.UserDataCommand, _Mapping]] = ...) -> None: ...
+    touch: _kv_pb2.TouchRequest
+    increment: _kv_pb2.IncrementRequest
+    def __init__(self, put: _Optional[_Union[_kv_pb2.PutRequest, _Mapping]] = ..., delete: _Optional[_Union[_kv_pb2.DeleteRequest, _Mapping]] = ..., delete_range: _Optional[_Union[_kv_pb2.DeleteRangeRequest, _Mapping]] = ..., compare_and_set: _Optional[_Union[_kv_pb2.CompareAndSetRequest, _Mapping]] = ..., batch_write: _Optional[_Union[_kv_pb2.BatchWriteRequest, _Mapping]] = ..., txn: _Optional[_Union[_kv_pb2.TxnRequest, _Mapping]] = ..., grant_lease: _Optional[_Union[_lease_pb2.GrantLeaseRequest, _Mapping]] = ..., revoke_lease: _Optional[_Union[_lease_pb2.RevokeLeaseRequest, _Mapping]] = ..., user_data: _Optional[_Union[_user_data_pb2.UserDataCommand, _Mapping]] = ..., touch: _Optional[_Union[_kv_pb2.TouchRequest, _Mapping]] = ..., increment: _Optional[_Union[_kv_pb2.IncrementRequest, _Mapping]] = ...) -> None: ...
 
 class ReadBatch(_message.Message):
     __slots__ = ("keys", "consistency", "min_revision")
@@ -92,7 +96,7 @@ class PipelineResponse(_message.Message):
     def __init__(self, tag: _Optional[int] = ..., header: _Optional[_Union[_common_pb2.ResponseHeader, _Mapping]] = ..., results: _Optional[_Iterable[_Union[WriteResult, _Mapping]]] = ..., values: _Optional[_Iterable[_Union[ReadResult, _Mapping]]] = ..., error: _Optional[_Union[PipelineError, _Mapping]] = ..., interim: _Optional[bool] = ..., positions: _Optional[_Iterable[int]] = ...) -> None: ...
 
 class WriteResult(_message.Message):
-    __slots__ = ("revision", "put", "delete", "delete_range", "compare_and_set", "batch_write", "txn", "grant_lease", "revoke_lease", "user_data", "error")
+    __slots__ = ("revision", "put", "delete", "delete_range", "compare_and_set", "batch_write", "txn", "grant_lease", "revoke_lease", "user_data", "touch", "increment", "error")
     REVISION_FIELD_NUMBER: _ClassVar[int]
     PUT_FIELD_NUMBER: _ClassVar[int]
     DELETE_FIELD_NUMBER: _ClassVar[int]
@@ -103,6 +107,8 @@ class WriteResult(_message.Message):
     GRANT_LEASE_FIELD_NUMBER: _ClassVar[int]
     REVOKE_LEASE_FIELD_NUMBER: _ClassVar[int]
     USER_DATA_FIELD_NUMBER: _ClassVar[int]
+    TOUCH_FIELD_NUMBER: _ClassVar[int]
+    INCREMENT_FIELD_NUMBER: _ClassVar[int]
     ERROR_FIELD_NUMBER: _ClassVar[int]
     revision: int
     put: _kv_pb2.PutResponse
@@ -114,8 +120,10 @@ class WriteResult(_message.Message):
     grant_lease: _lease_pb2.GrantLeaseResponse
     revoke_lease: _lease_pb2.RevokeLeaseResponse
     user_data: _user_data_pb2.UserDataResponse
+    touch: _kv_pb2.TouchResponse
+    increment: _kv_pb2.IncrementResponse
     error: PipelineError
-    def __init__(self, revision: _Optional[int] = ..., put: _Optional[_Union[_kv_pb2.PutResponse, _Mapping]] = ..., delete: _Optional[_Union[_kv_pb2.DeleteResponse, _Mapping]] = ..., delete_range: _Optional[_Union[_kv_pb2.DeleteRangeResponse, _Mapping]] = ..., compare_and_set: _Optional[_Union[_kv_pb2.CompareAndSetResponse, _Mapping]] = ..., batch_write: _Optional[_Union[_kv_pb2.BatchWriteResponse, _Mapping]] = ..., txn: _Optional[_Union[_kv_pb2.TxnResponse, _Mapping]] = ..., grant_lease: _Optional[_Union[_lease_pb2.GrantLeaseResponse, _Mapping]] = ..., revoke_lease: _Optional[_Union[_lease_pb2.RevokeLeaseResponse, _Mapping]] = ..., user_data: _Optional[_Union[_user_data_pb2.UserDataResponse, _Mapping]] = ..., error: _Optional[_Union[PipelineError, _Mapping]] = ...) -> None: ...
+    def __init__(self, revision: _Optional[int] = ..., put: _Optional[_Union[_kv_pb2.PutResponse, _Mapping]] = ..., delete: _Optional[_Union[_kv_pb2.DeleteResponse, _Mapping]] = ..., delete_range: _Optional[_Union[_kv_pb2.DeleteRangeResponse, _Mapping]] = ..., compare_and_set: _Optional[_Union[_kv_pb2.CompareAndSetResponse, _Mapping]] = ..., batch_write: _Optional[_Union[_kv_pb2.BatchWriteResponse, _Mapping]] = ..., txn: _Optional[_Union[_kv_pb2.TxnResponse, _Mapping]] = ..., grant_lease: _Optional[_Union[_lease_pb2.GrantLeaseResponse, _Mapping]] = ..., revoke_lease: _Optional[_Union[_lease_pb2.RevokeLeaseResponse, _Mapping]] = ..., user_data: _Optional[_Union[_user_data_pb2.UserDataResponse, _Mapping]] = ..., touch: _Optional[_Union[_kv_pb2.TouchResponse, _Mapping]] = ..., increment: _Optional[_Union[_kv_pb2.IncrementResponse, _Mapping]] = ..., error: _Optional[_Union[PipelineError, _Mapping]] = ...) -> None: ...
 
 class ReadResult(_message.Message):
     __slots__ = ("kv", "omitted")

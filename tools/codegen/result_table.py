@@ -94,6 +94,8 @@ MODULES: dict[str, list[Entry]] = {
         Result("RangePage", "RangeResponse", omit="count"),
         Result("CountResult", "RangeResponse", omit="kvs next_page_token"),
         Result("CompareAndSetResult", optional="current"),
+        Result("TouchResult", optional="kv"),
+        Result("IncrementResult", optional="expire_time"),
         Result("BatchWriteResult"),
     ],
     "media.results": [

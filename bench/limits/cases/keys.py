@@ -63,6 +63,18 @@ async def replace(cell: Cell) -> None:
     await cell.call("CompareAndSet", key=key(0), expected_revision=revision, value=VALUE, lease_id=LEASE)
 
 
+@large_values.case("Touch")
+async def renew(cell: Cell) -> None:
+    await cell.call("Put", key=b"other", value=VALUE)
+    await cell.call("Touch", key=b"other", ttl={"seconds": 3_600})
+    await cell.call("Delete", key=b"other")
+
+
+@large_values.case("Increment")
+async def new_counter(cell: Cell) -> None:
+    await cell.call("Increment", key=b"c" * limits.KEY_BYTES_MAX, ttl={"seconds": 3_600})
+
+
 @large_values.case("Delete")
 async def with_previous(cell: Cell) -> None:
     await cell.call("Put", key=b"other", value=VALUE)

@@ -7,6 +7,7 @@ import click
 
 from kvctl.arguments.parameters import HELD_TTL, POSITIVE
 from kvraft.api import removed
+from kvraft.api.limits import KEY_TTL_MS_MAX
 from kvraft.config.values import seconds
 
 Decorator = Callable[[Callable[..., None]], Callable[..., None]]
@@ -23,6 +24,8 @@ ignore_field_option = click.option(
     metavar="NAME",
     help="Leave out this field of FILE's lines. Any other unknown field stops the import. Repeatable.",
 )
+KEY_TTL = seconds(0.001, KEY_TTL_MS_MAX // 1_000)
+key_ttl_option = partial(click.option, "--ttl", "ttl_s", type=KEY_TTL)
 lease_id_option = partial(click.option, "--lease", "lease_id", type=POSITIVE, metavar="ID")
 through_option = partial(click.option, "--through", "through_revision", type=POSITIVE, metavar="REVISION")
 wait_option = partial(click.option, "--wait", "wait_s", type=seconds(), default=0.0)

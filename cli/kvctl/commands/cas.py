@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING
 import click
 
 from kvctl.arguments.encoding import from_typed, to_cell
-from kvctl.arguments.options import lease_id_option
+from kvctl.arguments.options import key_ttl_option, lease_id_option
 from kvctl.arguments.parameters import BYTES, REVISION
 from kvctl.cluster.connection import connect
 from kvctl.failure import exit_false
@@ -33,7 +33,10 @@ if TYPE_CHECKING:
 @value_file_option
 @click.option("--delete", is_flag=True, help="Delete the key instead of storing a value.")
 @lease_id_option(type=REVISION, help="Attach the key to this lease (0: to none).")
-@click.option("--keep-lease", is_flag=True, help="Keep the key attached to its current lease, if it has one.")
+@key_ttl_option(help="Delete the key after this time, such as 30m.")
+@click.option(
+    "--keep-expiry", "--keep-lease", is_flag=True, help="Keep the key's deadline or lease, if it has one."
+)
 @pass_settings
 def cas(
     settings: Settings,
@@ -44,7 +47,8 @@ def cas(
     file: Path | None,
     delete: bool,
     lease_id: int | None,
-    keep_lease: bool,
+    ttl_s: float | None,
+    keep_expiry: bool,
 ) -> None:
     """Compare-and-swap: write a key only if it is unchanged.
 
@@ -52,18 +56,20 @@ def cas(
     get KEY --metadata' shows that revision under MODIFIED; in JSON it is mod_revision.
 
     The value is VALUE or the contents of --file. It is read from stdin if VALUE is - or both are omitted. A
-    key that has a lease needs --keep-lease or --lease.
+    key that has a deadline or a lease needs --keep-expiry, --ttl or --lease.
 
     \b
     kvctl cas lock --expect 0 me
     kvctl cas counter --expect 17 4
-    date | kvctl cas session/7 --expect 21 --keep-lease
+    date | kvctl cas session/7 --expect 21 --keep-expiry
     kvctl cas lock --expect 18 --delete
     """
-    if delete and (keep_lease or (value, file, lease_id) != (None, None, None)):
-        raise click.UsageError("--delete cannot be combined with VALUE, --file, --lease or --keep-lease")
-    if keep_lease and lease_id is not None:
-        raise click.UsageError("specify either --lease or --keep-lease, not both")
+    if delete and (keep_expiry or (value, file, lease_id, ttl_s) != (None, None, None, None)):
+        raise click.UsageError(
+            "--delete cannot be combined with VALUE, --file, --lease, --ttl or --keep-expiry"
+        )
+    if (lease_id is not None) + (ttl_s is not None) + keep_expiry > 1:
+        raise click.UsageError("specify only one of --lease, --ttl and --keep-expiry")
     name = from_typed(key, hexadecimal=settings.hex)
     stored = None if delete else value_of(value, file, hexadecimal=settings.hex)
     # Usually an unset variable or a failed producer.
@@ -73,9 +79,17 @@ def cas(
         if stored is None:
             result = client.kv.compare_and_delete(name, expected_revision=expect)
         else:
-            if lease_id is None:
-                lease_id = _lease_to_keep(client, name, expect, keep_lease=keep_lease)
-            result = client.kv.compare_and_set(name, stored, expected_revision=expect, lease_id=lease_id)
+            keeps_deadline = False
+            if lease_id is None and ttl_s is None:
+                lease_id, keeps_deadline = _expiry_to_keep(client, name, expect, may_keep=keep_expiry)
+            result = client.kv.compare_and_set(
+                name,
+                stored,
+                expected_revision=expect,
+                lease_id=lease_id or 0,
+                ttl_s=ttl_s,
+                keep_expiry=keeps_deadline,
+            )
     if result.succeeded:
         show(settings, result, f"revision {result.header.revision}")
         return
@@ -88,9 +102,9 @@ def cas(
     )
 
 
-def _lease_to_keep(client: SyncClient, key: bytes, revision: int, *, keep_lease: bool) -> int:
-    """Returns the lease of a key that is at this revision, or 0. A change of lease changes the revision, so
-    the comparison covers it. Raises UsageError if the caller has not said what becomes of the lease."""
+def _expiry_to_keep(client: SyncClient, key: bytes, revision: int, *, may_keep: bool) -> tuple[int, bool]:
+    """Returns the lease (or 0) of a key that is at this revision, and whether it has a deadline. Raises
+    UsageError if the caller has not said what becomes of them."""
     from kvraft.client import PermissionDenied
 
     try:
@@ -98,9 +112,11 @@ def _lease_to_keep(client: SyncClient, key: bytes, revision: int, *, keep_lease:
     except PermissionDenied as error:
         error.add_note("The key's lease is unknown. Specify --lease ID, or --lease 0 for none.")
         raise
-    lease_id = current.lease_id if current and current.mod_revision == revision else 0
-    if lease_id and not keep_lease:
+    if current is None or current.mod_revision != revision:
+        return 0, False
+    if not may_keep and (current.lease_id or current.expire_time):
+        expiry = f"lease {current.lease_id}" if current.lease_id else "a deadline"
         raise click.UsageError(
-            f"the key has lease {lease_id}; specify --keep-lease, or --lease 0 to make the key permanent"
+            f"the key has {expiry}; specify --keep-expiry, or --lease 0 to make the key permanent"
         )
-    return lease_id
+    return current.lease_id, current.expire_time is not None

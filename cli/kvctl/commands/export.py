@@ -42,7 +42,8 @@ def export(settings: Settings, *, prefix: str, file: Path | None, consistency: C
     """Export keys and values as JSON Lines.
 
     Writes a snapshot at one revision for 'kvctl import'. Data that is not UTF-8 is base64-encoded. The output
-    file appears only when complete. A leased key has its remaining time as ttl_s.
+    file appears only when complete. A key has its deadline as expire_time, or the remaining time of its lease
+    as ttl_s.
 
     \b
     kvctl export -f keys.jsonl.gz

@@ -29,6 +29,7 @@ _METADATA: Columns[tuple[KeyValue, int]] = {
     "VERSION": lambda row: row[0].version,
     "READ AT": lambda row: row[1],
 }
+_EXPIRY: Columns[tuple[KeyValue, int]] = {"EXPIRES": lambda row: row[0].expire_time}
 
 
 @click.command(cls=Command)
@@ -36,7 +37,7 @@ _METADATA: Columns[tuple[KeyValue, int]] = {
 @click.option(
     "--metadata",
     is_flag=True,
-    help="Also print the key's creation and modification revisions, its version and the read revision.",
+    help="Also print the key's revisions, version and deadline, and the read revision.",
 )
 @click.option(
     "--to-file",
@@ -85,7 +86,8 @@ def get(
         with open_output(to_file, may_compress=False) as out:
             out.write(result.kv.value)
     elif metadata or settings.as_json:
-        show(settings, result, Table(_METADATA, [(result.kv, result.header.revision)]))
+        columns = {**_METADATA, **(_EXPIRY if result.kv.expire_time else {})}
+        show(settings, result, Table(columns, [(result.kv, result.header.revision)]))
     else:
         _print_value(result.kv.value, settings)
 

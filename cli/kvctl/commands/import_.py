@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import time
 from collections.abc import Iterable, Iterator
 from contextlib import AbstractContextManager
 from dataclasses import asdict, dataclass
@@ -17,7 +18,6 @@ from kvctl.arguments.parameters import BYTES, FILE_THAT_EXISTS, POSITIVE
 from kvctl.cluster.connection import connect
 from kvctl.exit_codes import ExitCode
 from kvctl.failure import Failure
-from kvctl.import_export.expiring_keys import TTL_S_MAX, Ends
 from kvctl.import_export.json_lines import BadLineError
 from kvctl.import_export.key_lines import Record
 from kvctl.import_export.sources.file import open_file
@@ -25,11 +25,13 @@ from kvctl.import_export.sources.source import Item, Options, Source
 from kvctl.printing.output import print_note, show, warn
 from kvctl.printing.progress import bar
 from kvctl.settings import Command, Settings, pass_settings
+from kvraft.api.limits import KEY_TTL_MS_MAX
 from kvraft.tls.files import TlsError, TlsFiles, WatchedFiles
 
 if TYPE_CHECKING:
     from kvraft.client import SyncClient
 
+TTL_S_MAX = KEY_TTL_MS_MAX // 1_000
 BATCH_KEYS = 500
 BATCH_BYTES = 1 << 20
 """A batch ends with the key that reaches it."""
@@ -47,6 +49,8 @@ class Counts:
     """Of those stored: they were attached to leases, and are not any more."""
     expiring: int = 0
     """Of those stored: they end after a time."""
+    expired: int = 0
+    """Not stored, because their deadline has passed."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -77,7 +81,7 @@ class _Batch:
     type=click.Choice(["reject", "cap", "persist"]),
     default="reject",
     show_default=True,
-    help="For a TTL over 366 days: treat the key as a bad line, shorten the TTL, or store without expiry.",
+    help="For a TTL over 10 years: treat the key as a bad line, shorten the TTL, or store without expiry.",
 )
 @click.option("--source-revision", type=POSITIVE, metavar="N", help="Read etcd at this revision.")
 @click.option("--source-ca-file", type=FILE_THAT_EXISTS, help="CA of the etcd or Redis server.")
@@ -103,8 +107,8 @@ def import_(
     FILE contains JSON Lines as written by 'kvctl export', optionally gzip-compressed. Use - for stdin.
 
     FILE can also be etcd://HOST:2379 or redis://HOST:6379/0. Put USER:PASSWORD@ before the host to
-    authenticate, and use etcds:// or rediss:// for TLS. TTLs are preserved. etcd is read at one revision, and
-    a Redis Cluster from all of its shards.
+    authenticate, and use etcds:// or rediss:// for TLS. Each key keeps its deadline, and one that has
+    expired is left out. etcd is read at one revision, and a Redis Cluster from all of its shards.
 
     Keys are written in atomic batches of up to 500. Existing keys are overwritten and none are deleted, so an
     import is safe to repeat. An interrupted import prints how to resume.
@@ -127,11 +131,10 @@ def import_(
         connect(settings, register=True) as client,
         bar("importing", source.total) as tell,
     ):
-        ends = Ends(client)
         try:
             items = _limit_ttls(source.items, long_ttl)
             for batch in _batches(items, from_line, skip=bad_lines == "skip"):
-                _store(None if dry_run else client, ends, batch, counts)
+                _store(None if dry_run else client, batch, counts)
                 tell(source.done(counts.lines), f"{counts.lines:,} lines")
         except BaseException:
             if counts.lines >= from_line and not dry_run:
@@ -171,35 +174,36 @@ def _open(name: str, options: Options) -> AbstractContextManager[Source]:
     return open_file(name, options)
 
 
-def _store(client: SyncClient | None, ends: Ends, batch: _Batch, counts: Counts) -> None:
+def _store(client: SyncClient | None, batch: _Batch, counts: Counts) -> None:
     from kvraft.client import Put
 
-    if client is not None and batch.records:
-        client.kv.batch_write(
-            [
-                Put(each.key, each.value, lease_id=0 if each.ttl_s is None else ends.lease(each.ttl_s))
-                for each in batch.records
-            ]
-        )
+    now_s, puts = time.time(), list[Put]()
+    for each in batch.records:
+        ttl_s = None if each.deadline_s is None else min(each.deadline_s - now_s, TTL_S_MAX)
+        if ttl_s is None or ttl_s >= 0.001:
+            puts.append(Put(each.key, each.value, ttl_s=ttl_s))
+    if client is not None and puts:
+        client.kv.batch_write(puts)
     counts.lines = batch.last
-    counts.stored += len(batch.records)
+    counts.stored += len(puts)
     counts.leased += sum(each.is_leased for each in batch.records)
-    counts.expiring += sum(each.ttl_s is not None for each in batch.records)
+    counts.expiring += sum(each.ttl_s is not None for each in puts)
+    counts.expired += len(batch.records) - len(puts)
     counts.skipped += batch.skipped
 
 
 def _limit_ttls(items: Iterable[Item], policy: str) -> Iterator[Item]:
-    """Applies --long-ttl to keys that would outlive the longest lease."""
+    """Applies --long-ttl to keys that would outlive the longest TTL. `_store` shortens those that remain."""
     for item in items:
-        if not isinstance(item, Record) or item.ttl_s is None or item.ttl_s <= TTL_S_MAX:
+        is_too_long = isinstance(item, Record) and (item.deadline_s or 0) > time.time() + TTL_S_MAX
+        if not isinstance(item, Record) or not is_too_long or policy == "cap":
             yield item
         elif policy == "reject":
             yield BadLineError(
-                f"key {item.key[:80]!r} has a TTL of {item.ttl_s / 86_400:,.1f} days, over the maximum of "
-                "366; specify --long-ttl cap or persist"
+                f"key {item.key[:80]!r} has a TTL of more than 10 years; specify --long-ttl cap or persist"
             )
         else:
-            yield item._replace(ttl_s=TTL_S_MAX if policy == "cap" else None)
+            yield item._replace(deadline_s=None)
 
 
 def _batches(items: Iterable[Item], from_line: int, *, skip: bool) -> Iterator[_Batch]:
@@ -243,10 +247,11 @@ def _print(settings: Settings, counts: Counts, *, dry_run: bool) -> None:
     if not counts.lines:
         warn("the input is empty")
     done = "would be stored" if dry_run else "stored"
+    expired = f", {counts.expired:,} expired" if counts.expired else ""
     show(
         settings,
         {**asdict(counts), "dry_run": dry_run},
-        f"{counts.stored:,} keys {done}, {counts.skipped:,} skipped",
+        f"{counts.stored:,} keys {done}, {counts.skipped:,} skipped{expired}",
         notes=[f"{counts.leased:,} keys have a lease_id but no ttl_s, so they do not expire"]
         if counts.leased
         else [],

@@ -7,7 +7,7 @@ from pathlib import Path
 import click
 
 from kvctl.arguments.encoding import from_typed, to_cell
-from kvctl.arguments.options import lease_id_option
+from kvctl.arguments.options import key_ttl_option, lease_id_option
 from kvctl.arguments.parameters import BYTES
 from kvctl.cluster.connection import connect
 from kvctl.input_output import value_file_option, value_of
@@ -23,6 +23,8 @@ from kvctl.settings import Command, Settings, pass_settings
 @lease_id_option(
     help="Attach the key to this lease. The key is deleted when the lease expires or is revoked."
 )
+@key_ttl_option(help="Delete the key after this time, such as 30m.")
+@click.option("--keep-expiry", is_flag=True, help="Keep the key's deadline or lease. The key must exist.")
 @pass_settings
 def put(
     settings: Settings,
@@ -32,18 +34,24 @@ def put(
     file: Path | None,
     print_previous: bool,
     lease_id: int | None,
+    ttl_s: float | None,
+    keep_expiry: bool,
 ) -> None:
     """Store a value under a key.
 
     Prints the new revision. The value is VALUE or the contents of --file. It is read from stdin if VALUE is -
-    or both are omitted. Files and stdin are stored as raw bytes, even with --hex.
+    or both are omitted. Files and stdin are stored as raw bytes, even with --hex. The key is permanent
+    unless it has --ttl, --lease or --keep-expiry.
 
     \b
     kvctl put greeting hello
+    kvctl put code/alice 4711 --ttl 5m
     kvctl put avatar --file avatar.png
     date | kvctl put now
     kvctl put -- temperature -3
     """
+    if (lease_id is not None) + (ttl_s is not None) + keep_expiry > 1:
+        raise click.UsageError("specify only one of --lease, --ttl and --keep-expiry")
     stored = value_of(value, file, hexadecimal=settings.hex)
     with connect(settings) as client:
         result = client.kv.put(
@@ -51,6 +59,8 @@ def put(
             stored,
             return_previous=print_previous,
             lease_id=lease_id or 0,
+            ttl_s=ttl_s,
+            keep_expiry=keep_expiry,
         )
     stored_at = f"revision {result.header.revision}"
     if not print_previous:

@@ -29,7 +29,7 @@ def txn(settings: Settings, *, as_document: bool) -> None:
     \b
     comparisons   version, create, mod, lease ("key") =, !=, <, > "number"
                   value("key") =, !=, <, > "value"     exists("key")   missing("key")
-    requests      put KEY VALUE [--lease ID] [--print-previous]
+    requests      put KEY VALUE [--ttl SECONDS | --lease ID | --keep-expiry] [--print-previous]
                   get KEY    get PREFIX --prefix [--limit N]
                   del KEY [--print-previous]    del PREFIX --prefix [--limit N]
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import base64
 import json
+import time
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 from kvctl.arguments.encoding import printable_json
@@ -16,7 +17,13 @@ if TYPE_CHECKING:
 _FORMS = ("", "_b64", "_hex")
 _METADATA = ("create_revision", "mod_revision", "version", "lease_id")
 FIELDS = frozenset(
-    {"ttl_s", "type", *_METADATA, *(name + form for name in ("key", "value") for form in _FORMS)}
+    {
+        "expire_time",
+        "ttl_s",
+        "type",
+        *_METADATA,
+        *(name + form for name in ("key", "value") for form in _FORMS),
+    }
 )
 
 
@@ -25,6 +32,8 @@ def render(kv: KeyValue, ttl_s: float | None) -> bytes:
     fields: dict[str, Any] = {**_field("key", kv.key), **_field("value", kv.value)}
     if kv.lease_id:
         fields |= {"lease_id": kv.lease_id, "ttl_s": ttl_s}
+    if kv.expire_time:
+        fields["expire_time"] = kv.expire_time.isoformat()
     return printable_json(json.dumps(fields, ensure_ascii=False, separators=(",", ":"))).encode() + b"\n"
 
 
@@ -33,7 +42,8 @@ class Record(NamedTuple):
 
     key: bytes
     value: bytes
-    ttl_s: float | None
+    deadline_s: float | None
+    """When the key expires, as Unix time."""
     is_leased: bool = False
     """Whether the key was attached to a lease whose TTL the input lacks."""
 
@@ -48,6 +58,11 @@ class Record(NamedTuple):
             )
 
 
+def deadline_after(ttl_s: float | None) -> float | None:
+    """Returns the deadline of a key whose remaining time has just been read."""
+    return None if ttl_s is None else time.time() + ttl_s
+
+
 def parse(fields: Fields) -> Record:
     """Reads a line. Raises BadLineError."""
     key = _data(fields, "key")
@@ -58,14 +73,17 @@ def parse(fields: Fields) -> Record:
             "this looks like etcdctl's JSON, where `key` and `value` are base64: rename them to `key_b64` "
             "and `value_b64`, or remove `create_revision` if they are text"
         )
-    ttl_s = fields.number("ttl_s")
-    is_leased = ttl_s is None and fields.text("lease_id", "") not in ("", "0")
+    ttl_s, expire_time = fields.number("ttl_s"), fields.time("expire_time")
+    if ttl_s is not None and expire_time:
+        raise BadLineError("`ttl_s` and `expire_time` conflict; keep only one")
+    deadline_s = expire_time.timestamp() if expire_time else deadline_after(ttl_s)
+    is_leased = deadline_s is None and fields.text("lease_id", "") not in ("", "0")
     if is_leased and "mod_revision" in fields:  # an export of 0.9.0 has no such field, and still imports
         raise BadLineError(
             f"key {key[:80]!r} has a lease, whose TTL `ls` does not print; use 'kvctl export', or make such "
             "keys permanent with --ignore-field lease_id"
         )
-    return Record(key, _data(fields, "value"), ttl_s, is_leased)
+    return Record(key, _data(fields, "value"), deadline_s, is_leased)
 
 
 def _is_from_etcdctl(fields: Fields) -> bool:

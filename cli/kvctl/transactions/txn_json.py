@@ -175,7 +175,13 @@ def _put(fields: _Object) -> Put:
     key, value = fields.key(), fields.data("value")
     if value is None:
         raise fields.error("value", "is missing")
-    return Put(key, value, fields.number("lease_id"), fields.take("print_previous", bool, False))
+    lease_id, prints_previous = fields.number("lease_id"), fields.take("print_previous", bool, False)
+    ttl_s = fields.number("ttl_s") if fields.has("ttl_s") else None
+    keeps_expiry = fields.take("keep_expiry", bool, False)
+    try:
+        return Put(key, value, lease_id, prints_previous, ttl_s, keeps_expiry)
+    except ValueError as error:
+        raise fields.error("ttl_s", f"or `keep_expiry` is invalid: {error}") from None
 
 
 def _range(fields: _Object) -> Range:

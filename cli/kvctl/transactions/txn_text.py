@@ -48,7 +48,7 @@ _NUMBERS = {
     "lease": Compare.lease_id,
 }
 _OPTIONS = {
-    "put": {"--lease", "--print-previous"},
+    "put": {"--lease", "--ttl", "--keep-expiry", "--print-previous"},
     "get": {"--prefix", "--limit"},
     "del": {"--prefix", "--limit", "--print-previous"},
 }
@@ -57,7 +57,7 @@ _LINES_MAX = 4 * TXN_OPERATIONS_MAX
 """More than all three blocks can hold. The node counts exactly."""
 _LINE_CHARACTERS_MAX = 5 * VALUE_BYTES_MAX
 """More than the largest value takes, with 4 characters for each byte."""
-_WITH_NUMBER = {"--lease", "--limit"}
+_WITH_NUMBER = {"--lease", "--ttl", "--limit"}
 
 
 def parse_text(text: str, *, hexadecimal: bool) -> Txn:
@@ -213,7 +213,17 @@ def _request(line: _Line) -> TxnOperation:
         raise line.error("--limit requires --prefix")
     previous, limit = "--print-previous" in options, options.get("--limit", 0)
     if name == "put":
-        return Put(key, value, options.get("--lease", 0), previous)
+        try:
+            return Put(
+                key,
+                value,
+                options.get("--lease", 0),
+                previous,
+                options.get("--ttl"),
+                "--keep-expiry" in options,
+            )
+        except ValueError as error:
+            raise line.error(str(error)) from None
     if "--prefix" not in options:
         return Get(key) if name == "get" else Delete(key, previous)
     if previous:

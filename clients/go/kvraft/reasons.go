@@ -113,6 +113,18 @@ const LeaseNotFound Reason = "LEASE_NOT_FOUND"
 // LeaseExists: lease N already exists.
 const LeaseExists Reason = "LEASE_EXISTS"
 
+// KeyNotFound: the key does not exist, so it has no expiry to keep.
+const KeyNotFound Reason = "KEY_NOT_FOUND"
+
+// KeyHasLease: the key expires with lease N.
+const KeyHasLease Reason = "KEY_HAS_LEASE"
+
+// NotACounter: the key's value is not a signed 64-bit number in decimal.
+const NotACounter Reason = "NOT_A_COUNTER"
+
+// CounterOverflow: the sum does not fit a signed 64-bit number.
+const CounterOverflow Reason = "COUNTER_OVERFLOW"
+
 // UserNotFound: there is no such user.
 const UserNotFound Reason = "USER_NOT_FOUND"
 

@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING
 from kvraft.client.arguments import checked
 from kvraft.client.consistency import LINEARIZABLE, Consistency, consistency_fields
 from kvraft.client.kv.keys import KeyRange
+from kvraft.client.kv.ttl import check_lifetime, ttl_of
 from kvraft.client.results import GetResult, Header, KeyValue, PutResult
 from kvraft.client.wire.failover import Failover
 from kvraft.client.wire.method import Method
@@ -24,7 +25,9 @@ if TYPE_CHECKING:
         CountResult,
         DeleteRangeResult,
         DeleteResult,
+        IncrementResult,
         RangePage,
+        TouchResult,
     )
     from kvraft.client.kv.txn import TxnOperation, TxnResult
     from kvraft.client.kv.watch import EventKind, Watch
@@ -51,10 +54,18 @@ class Kv:
         self._pipeline = pipeline
 
     async def put(
-        self, key: bytes, value: bytes, *, return_previous: bool = False, lease_id: int = 0
+        self,
+        key: bytes,
+        value: bytes,
+        *,
+        return_previous: bool = False,
+        lease_id: int = 0,
+        ttl_s: float | None = None,
+        keep_expiry: bool = False,
     ) -> PutResult:
-        """Creates or overwrites a key. `lease_id` attaches the key to that lease, replacing any previous
-        lease. Raises LeaseNotFound."""
+        """Creates or overwrites a key. It is permanent, unless it ends with the lease `lease_id` or expires
+        after `ttl_s`. With `keep_expiry`, it keeps its deadline or lease, and must exist. Raises
+        LeaseNotFound, NotFound."""
         command = pipeline_pb2.WriteCommand()
         put = command.put
         put.key, put.value = key, value
@@ -62,6 +73,9 @@ class Kv:
             put.return_previous = True
         if lease_id:
             put.lease_id = lease_id
+        if keep_expiry or ttl_s is not None:
+            check_lifetime(lease_id, ttl_s, keep_expiry)
+            put.MergeFrom(kv_pb2.PutRequest(ttl=ttl_of(ttl_s), keep_expiry=keep_expiry))
         header, result = await self._pipeline.write(command, "Put")
         previous = KeyValue.of(result.put.previous) if result.put.HasField("previous") else None
         return PutResult(header, previous)
@@ -78,6 +92,28 @@ class Kv:
             header, response = await self._pipeline.read(key, fields["consistency"])
         kv = KeyValue.of(response.kv) if response.HasField("kv") else None
         return GetResult(header, kv)
+
+    async def touch(self, key: bytes, *, ttl_s: float) -> TouchResult:
+        """Makes a key expire `ttl_s` from now, and returns it. The result's `kv` is None if the key does not
+        exist. Its revisions stay, and watches see no event. Raises FailedPrecondition if it has a lease."""
+        from kvraft.client.kv.results import TouchResult
+
+        command = pipeline_pb2.WriteCommand(touch=kv_pb2.TouchRequest(key=key, ttl=ttl_of(ttl_s)))
+        header, result = await self._pipeline.write(command, "Touch")
+        return TouchResult.of(result.touch, header)
+
+    async def increment(self, key: bytes, delta: int = 1, *, ttl_s: float | None = None) -> IncrementResult:
+        """Adds to a counter, which is a signed 64-bit number in decimal, and returns the sum. A missing key
+        counts as 0, and gets `ttl_s`. Raises FailedPrecondition for another value or an overflow."""
+        from kvraft.client.kv.results import IncrementResult
+
+        command = pipeline_pb2.WriteCommand()
+        increment = command.increment
+        increment.key, increment.delta = key, delta
+        if (ttl := ttl_of(ttl_s)) is not None:
+            increment.ttl.CopyFrom(ttl)
+        header, result = await self._pipeline.write(command, "Increment")
+        return IncrementResult.of(result.increment, header)
 
     async def delete(self, key: bytes, *, return_previous: bool = False) -> DeleteResult:
         """Deletes one key. Deleting a key that does not exist changes nothing and succeeds."""
@@ -177,12 +213,25 @@ class Kv:
         )
 
     async def compare_and_set(
-        self, key: bytes, value: bytes, *, expected_revision: int, lease_id: int = 0
+        self,
+        key: bytes,
+        value: bytes,
+        *,
+        expected_revision: int,
+        lease_id: int = 0,
+        ttl_s: float | None = None,
+        keep_expiry: bool = False,
     ) -> CompareAndSetResult:
         """Stores a value if the key's `mod_revision` equals `expected_revision` (0: the key must not exist).
-        `lease_id` attaches the key to a lease. Raises LeaseNotFound."""
+        The other arguments are those of `put`. Raises LeaseNotFound, NotFound."""
+        check_lifetime(lease_id, ttl_s, keep_expiry)
         request = kv_pb2.CompareAndSetRequest(
-            key=key, expected_revision=expected_revision, value=value, lease_id=lease_id
+            key=key,
+            expected_revision=expected_revision,
+            value=value,
+            lease_id=lease_id,
+            ttl=ttl_of(ttl_s),
+            keep_expiry=keep_expiry,
         )
         return await self._compare_and_set(request)
 

@@ -6,6 +6,7 @@ from dataclasses import dataclass
 
 from kvraft.client.arguments import checked
 from kvraft.client.kv.keys import KeyRange
+from kvraft.client.kv.ttl import check_lifetime, ttl_of
 from kvraft.v1 import kv_pb2
 
 
@@ -22,11 +23,25 @@ class Put:
     """ID of the lease to which the key is attached (0: no lease)."""
     return_previous: bool = False
     """Return the previous key-value pair. Allowed only in a transaction."""
+    ttl_s: float | None = None
+    """Seconds after which the key expires."""
+    keep_expiry: bool = False
+    """Keep the key's deadline or lease. If the key does not exist, the whole call fails with NotFound."""
+
+    def __post_init__(self) -> None:
+        check_lifetime(self.lease_id, self.ttl_s, self.keep_expiry)
+        ttl_of(self.ttl_s)
 
     def to_message(self) -> kv_pb2.WriteOperation:
         """Converts to a protobuf message. Raises ValueError."""
         _refuse_previous(self.return_previous)
-        put = kv_pb2.PutOperation(key=self.key, value=self.value, lease_id=self.lease_id)
+        put = kv_pb2.PutOperation(
+            key=self.key,
+            value=self.value,
+            lease_id=self.lease_id,
+            ttl=ttl_of(self.ttl_s),
+            keep_expiry=self.keep_expiry,
+        )
         return kv_pb2.WriteOperation(put=put)
 
 

@@ -4,6 +4,7 @@
 from __future__ import annotations
 
 from dataclasses import dataclass
+from datetime import UTC, datetime
 
 from kvraft.client.results import Header, KeyValue
 from kvraft.v1 import kv_pb2
@@ -89,6 +90,41 @@ class CompareAndSetResult:
             header or Header.of(message.header),
             message.succeeded,
             KeyValue.of(message.current) if message.HasField("current") else None,
+        )
+
+
+@dataclass(frozen=True, slots=True)
+class TouchResult:
+    """The result of `Kv.touch`."""
+
+    header: Header
+    kv: KeyValue | None
+    """The key with its new deadline. None if the key does not exist."""
+
+    @classmethod
+    def of(cls, message: kv_pb2.TouchResponse, header: Header | None = None) -> TouchResult:
+        return cls(
+            header or Header.of(message.header), KeyValue.of(message.kv) if message.HasField("kv") else None
+        )
+
+
+@dataclass(frozen=True, slots=True)
+class IncrementResult:
+    """The result of `Kv.increment`."""
+
+    header: Header
+    """Response header with the revision of this write."""
+    value: int
+    """The counter after this call."""
+    expire_time: datetime | None
+    """When the counter expires. None if it has no TTL."""
+
+    @classmethod
+    def of(cls, message: kv_pb2.IncrementResponse, header: Header | None = None) -> IncrementResult:
+        return cls(
+            header or Header.of(message.header),
+            message.value,
+            message.expire_time.ToDatetime(UTC) if message.HasField("expire_time") else None,
         )
 
 

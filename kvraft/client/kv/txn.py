@@ -14,6 +14,7 @@ from kvraft.client.arguments import checked
 from kvraft.client.kv.compare import Compare
 from kvraft.client.kv.operations import Delete, DeleteRange, Get, Put, Range
 from kvraft.client.kv.results import DeleteRangeResult, DeleteResult
+from kvraft.client.kv.ttl import ttl_of
 from kvraft.client.results import GetResult, Header, KeyValue, PutResult
 from kvraft.v1 import kv_pb2
 
@@ -80,6 +81,8 @@ def _operation(operation: TxnOperation) -> kv_pb2.TxnOperation:
                 value=operation.value,
                 return_previous=operation.return_previous,
                 lease_id=operation.lease_id,
+                ttl=ttl_of(operation.ttl_s),
+                keep_expiry=operation.keep_expiry,
             )
             return kv_pb2.TxnOperation(put=put)
         case Delete():

@@ -37,6 +37,8 @@ class SyncKv(Blocking[Kv]):
 
     put = blocking(Kv.put)
     get = blocking(Kv.get)
+    touch = blocking(Kv.touch)
+    increment = blocking(Kv.increment)
     delete = blocking(Kv.delete)
     delete_range = blocking(Kv.delete_range)
     range = blocking(Kv.range)

@@ -127,7 +127,11 @@ async def put_key(request: PageRequest) -> Plan:
 
     async def apply() -> str | None:
         written = await request.client.kv.compare_and_set(
-            name, value, expected_revision=version, lease_id=kv.lease_id if kv else 0
+            name,
+            value,
+            expected_revision=version,
+            lease_id=kv.lease_id if kv else 0,
+            keep_expiry=bool(kv and kv.expire_time),
         )
         return f"Saved at revision {written.header.revision:,}." if written.succeeded else None
 

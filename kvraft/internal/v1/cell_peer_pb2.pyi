@@ -146,7 +146,7 @@ class ReadRowsRequest(_message.Message):
     def __init__(self, envelope: _Optional[_Union[CellEnvelope, _Mapping]] = ..., keys: _Optional[_Iterable[bytes]] = ..., ranges: _Optional[_Iterable[_Union[ReadRowsRequest.Range, _Mapping]]] = ..., without_contents: _Optional[bool] = ...) -> None: ...
 
 class ReadRowsResponse(_message.Message):
-    __slots__ = ("reply", "rows", "pages", "revision")
+    __slots__ = ("reply", "rows", "pages", "revision", "clock_ms")
     class Page(_message.Message):
         __slots__ = ("rows", "more")
         ROWS_FIELD_NUMBER: _ClassVar[int]
@@ -158,11 +158,13 @@ class ReadRowsResponse(_message.Message):
     ROWS_FIELD_NUMBER: _ClassVar[int]
     PAGES_FIELD_NUMBER: _ClassVar[int]
     REVISION_FIELD_NUMBER: _ClassVar[int]
+    CLOCK_MS_FIELD_NUMBER: _ClassVar[int]
     reply: CellReply
     rows: _containers.RepeatedCompositeFieldContainer[_cell_pb2.StateRow]
     pages: _containers.RepeatedCompositeFieldContainer[ReadRowsResponse.Page]
     revision: int
-    def __init__(self, reply: _Optional[_Union[CellReply, _Mapping]] = ..., rows: _Optional[_Iterable[_Union[_cell_pb2.StateRow, _Mapping]]] = ..., pages: _Optional[_Iterable[_Union[ReadRowsResponse.Page, _Mapping]]] = ..., revision: _Optional[int] = ...) -> None: ...
+    clock_ms: int
+    def __init__(self, reply: _Optional[_Union[CellReply, _Mapping]] = ..., rows: _Optional[_Iterable[_Union[_cell_pb2.StateRow, _Mapping]]] = ..., pages: _Optional[_Iterable[_Union[ReadRowsResponse.Page, _Mapping]]] = ..., revision: _Optional[int] = ..., clock_ms: _Optional[int] = ...) -> None: ...
 
 class Frame(_message.Message):
     __slots__ = ("envelope", "reply", "entries", "entry_numbers", "applied", "failed", "writes", "results", "is_retired", "slack_ms", "queued_ms")

@@ -39,7 +39,7 @@ class CommandGroup(_message.Message):
     def __init__(self, origin_id: _Optional[int] = ..., group_id: _Optional[int] = ..., commands: _Optional[_Iterable[bytes]] = ...) -> None: ...
 
 class Command(_message.Message):
-    __slots__ = ("put", "delete", "delete_range", "compare_and_set", "batch_write", "txn", "list", "register_client", "unregister_client", "grant_lease", "renew_leases", "revoke_lease", "expire", "user_data", "cell", "compact_revision", "client_id", "sequence", "first_unacknowledged", "principal", "is_operator", "rights_revision", "idempotency_key", "shard_key", "foreign_rows", "foreign_revision", "lacks_foreign_rows")
+    __slots__ = ("put", "delete", "delete_range", "compare_and_set", "batch_write", "txn", "list", "register_client", "unregister_client", "grant_lease", "renew_leases", "revoke_lease", "expire", "user_data", "cell", "compact_revision", "increment", "touch", "client_id", "sequence", "first_unacknowledged", "principal", "is_operator", "rights_revision", "idempotency_key", "shard_key", "foreign_rows", "foreign_revision", "lacks_foreign_rows")
     PUT_FIELD_NUMBER: _ClassVar[int]
     DELETE_FIELD_NUMBER: _ClassVar[int]
     DELETE_RANGE_FIELD_NUMBER: _ClassVar[int]
@@ -56,6 +56,8 @@ class Command(_message.Message):
     USER_DATA_FIELD_NUMBER: _ClassVar[int]
     CELL_FIELD_NUMBER: _ClassVar[int]
     COMPACT_REVISION_FIELD_NUMBER: _ClassVar[int]
+    INCREMENT_FIELD_NUMBER: _ClassVar[int]
+    TOUCH_FIELD_NUMBER: _ClassVar[int]
     CLIENT_ID_FIELD_NUMBER: _ClassVar[int]
     SEQUENCE_FIELD_NUMBER: _ClassVar[int]
     FIRST_UNACKNOWLEDGED_FIELD_NUMBER: _ClassVar[int]
@@ -83,6 +85,8 @@ class Command(_message.Message):
     user_data: _user_data_pb2.UserDataCommand
     cell: _cell_pb2.CellCommand
     compact_revision: int
+    increment: IncrementCommand
+    touch: TouchCommand
     client_id: int
     sequence: int
     first_unacknowledged: int
@@ -94,7 +98,7 @@ class Command(_message.Message):
     foreign_rows: _containers.RepeatedCompositeFieldContainer[_cell_pb2.StateRow]
     foreign_revision: int
     lacks_foreign_rows: bool
-    def __init__(self, put: _Optional[_Union[PutCommand, _Mapping]] = ..., delete: _Optional[_Union[DeleteCommand, _Mapping]] = ..., delete_range: _Optional[_Union[DeleteRangeCommand, _Mapping]] = ..., compare_and_set: _Optional[_Union[CompareAndSetCommand, _Mapping]] = ..., batch_write: _Optional[_Union[BatchWriteCommand, _Mapping]] = ..., txn: _Optional[_Union[TxnCommand, _Mapping]] = ..., list: _Optional[_Union[CommandList, _Mapping]] = ..., register_client: _Optional[_Union[RegisterClientCommand, _Mapping]] = ..., unregister_client: _Optional[_Union[UnregisterClientCommand, _Mapping]] = ..., grant_lease: _Optional[_Union[GrantLeaseCommand, _Mapping]] = ..., renew_leases: _Optional[_Union[RenewLeasesCommand, _Mapping]] = ..., revoke_lease: _Optional[_Union[RevokeLeaseCommand, _Mapping]] = ..., expire: _Optional[_Union[ExpireCommand, _Mapping]] = ..., user_data: _Optional[_Union[_user_data_pb2.UserDataCommand, _Mapping]] = ..., cell: _Optional[_Union[_cell_pb2.CellCommand, _Mapping]] = ..., compact_revision: _Optional[int] = ..., client_id: _Optional[int] = ..., sequence: _Optional[int] = ..., first_unacknowledged: _Optional[int] = ..., principal: _Optional[str] = ..., is_operator: _Optional[bool] = ..., rights_revision: _Optional[int] = ..., idempotency_key: _Optional[bytes] = ..., shard_key: _Optional[bytes] = ..., foreign_rows: _Optional[_Iterable[_Union[_cell_pb2.StateRow, _Mapping]]] = ..., foreign_revision: _Optional[int] = ..., lacks_foreign_rows: _Optional[bool] = ...) -> None: ...
+    def __init__(self, put: _Optional[_Union[PutCommand, _Mapping]] = ..., delete: _Optional[_Union[DeleteCommand, _Mapping]] = ..., delete_range: _Optional[_Union[DeleteRangeCommand, _Mapping]] = ..., compare_and_set: _Optional[_Union[CompareAndSetCommand, _Mapping]] = ..., batch_write: _Optional[_Union[BatchWriteCommand, _Mapping]] = ..., txn: _Optional[_Union[TxnCommand, _Mapping]] = ..., list: _Optional[_Union[CommandList, _Mapping]] = ..., register_client: _Optional[_Union[RegisterClientCommand, _Mapping]] = ..., unregister_client: _Optional[_Union[UnregisterClientCommand, _Mapping]] = ..., grant_lease: _Optional[_Union[GrantLeaseCommand, _Mapping]] = ..., renew_leases: _Optional[_Union[RenewLeasesCommand, _Mapping]] = ..., revoke_lease: _Optional[_Union[RevokeLeaseCommand, _Mapping]] = ..., expire: _Optional[_Union[ExpireCommand, _Mapping]] = ..., user_data: _Optional[_Union[_user_data_pb2.UserDataCommand, _Mapping]] = ..., cell: _Optional[_Union[_cell_pb2.CellCommand, _Mapping]] = ..., compact_revision: _Optional[int] = ..., increment: _Optional[_Union[IncrementCommand, _Mapping]] = ..., touch: _Optional[_Union[TouchCommand, _Mapping]] = ..., client_id: _Optional[int] = ..., sequence: _Optional[int] = ..., first_unacknowledged: _Optional[int] = ..., principal: _Optional[str] = ..., is_operator: _Optional[bool] = ..., rights_revision: _Optional[int] = ..., idempotency_key: _Optional[bytes] = ..., shard_key: _Optional[bytes] = ..., foreign_rows: _Optional[_Iterable[_Union[_cell_pb2.StateRow, _Mapping]]] = ..., foreign_revision: _Optional[int] = ..., lacks_foreign_rows: _Optional[bool] = ...) -> None: ...
 
 class CommandList(_message.Message):
     __slots__ = ("commands",)
@@ -149,16 +153,38 @@ class ExpireCommand(_message.Message):
     def __init__(self, term: _Optional[int] = ..., lease_ids: _Optional[_Iterable[int]] = ..., client_ids: _Optional[_Iterable[int]] = ..., user_data: _Optional[bool] = ..., answers_before: _Optional[int] = ..., gateway_lease_ids: _Optional[_Iterable[int]] = ...) -> None: ...
 
 class PutCommand(_message.Message):
-    __slots__ = ("key", "value", "return_previous", "lease_id")
+    __slots__ = ("key", "value", "return_previous", "lease_id", "ttl_ms", "keep_expiry")
     KEY_FIELD_NUMBER: _ClassVar[int]
     VALUE_FIELD_NUMBER: _ClassVar[int]
     RETURN_PREVIOUS_FIELD_NUMBER: _ClassVar[int]
     LEASE_ID_FIELD_NUMBER: _ClassVar[int]
+    TTL_MS_FIELD_NUMBER: _ClassVar[int]
+    KEEP_EXPIRY_FIELD_NUMBER: _ClassVar[int]
     key: bytes
     value: bytes
     return_previous: bool
     lease_id: int
-    def __init__(self, key: _Optional[bytes] = ..., value: _Optional[bytes] = ..., return_previous: _Optional[bool] = ..., lease_id: _Optional[int] = ...) -> None: ...
+    ttl_ms: int
+    keep_expiry: bool
+    def __init__(self, key: _Optional[bytes] = ..., value: _Optional[bytes] = ..., return_previous: _Optional[bool] = ..., lease_id: _Optional[int] = ..., ttl_ms: _Optional[int] = ..., keep_expiry: _Optional[bool] = ...) -> None: ...
+
+class TouchCommand(_message.Message):
+    __slots__ = ("key", "ttl_ms")
+    KEY_FIELD_NUMBER: _ClassVar[int]
+    TTL_MS_FIELD_NUMBER: _ClassVar[int]
+    key: bytes
+    ttl_ms: int
+    def __init__(self, key: _Optional[bytes] = ..., ttl_ms: _Optional[int] = ...) -> None: ...
+
+class IncrementCommand(_message.Message):
+    __slots__ = ("key", "delta", "ttl_ms")
+    KEY_FIELD_NUMBER: _ClassVar[int]
+    DELTA_FIELD_NUMBER: _ClassVar[int]
+    TTL_MS_FIELD_NUMBER: _ClassVar[int]
+    key: bytes
+    delta: int
+    ttl_ms: int
+    def __init__(self, key: _Optional[bytes] = ..., delta: _Optional[int] = ..., ttl_ms: _Optional[int] = ...) -> None: ...
 
 class DeleteCommand(_message.Message):
     __slots__ = ("key", "return_previous")
@@ -179,30 +205,38 @@ class DeleteRangeCommand(_message.Message):
     def __init__(self, start: _Optional[bytes] = ..., end: _Optional[bytes] = ..., limit: _Optional[int] = ...) -> None: ...
 
 class CompareAndSetCommand(_message.Message):
-    __slots__ = ("key", "expected_revision", "value", "delete", "lease_id")
+    __slots__ = ("key", "expected_revision", "value", "delete", "lease_id", "ttl_ms", "keep_expiry")
     KEY_FIELD_NUMBER: _ClassVar[int]
     EXPECTED_REVISION_FIELD_NUMBER: _ClassVar[int]
     VALUE_FIELD_NUMBER: _ClassVar[int]
     DELETE_FIELD_NUMBER: _ClassVar[int]
     LEASE_ID_FIELD_NUMBER: _ClassVar[int]
+    TTL_MS_FIELD_NUMBER: _ClassVar[int]
+    KEEP_EXPIRY_FIELD_NUMBER: _ClassVar[int]
     key: bytes
     expected_revision: int
     value: bytes
     delete: bool
     lease_id: int
-    def __init__(self, key: _Optional[bytes] = ..., expected_revision: _Optional[int] = ..., value: _Optional[bytes] = ..., delete: _Optional[bool] = ..., lease_id: _Optional[int] = ...) -> None: ...
+    ttl_ms: int
+    keep_expiry: bool
+    def __init__(self, key: _Optional[bytes] = ..., expected_revision: _Optional[int] = ..., value: _Optional[bytes] = ..., delete: _Optional[bool] = ..., lease_id: _Optional[int] = ..., ttl_ms: _Optional[int] = ..., keep_expiry: _Optional[bool] = ...) -> None: ...
 
 class BatchWriteCommand(_message.Message):
-    __slots__ = ("keys", "values", "deletes", "lease_ids")
+    __slots__ = ("keys", "values", "deletes", "lease_ids", "ttls_ms", "keep_expiry")
     KEYS_FIELD_NUMBER: _ClassVar[int]
     VALUES_FIELD_NUMBER: _ClassVar[int]
     DELETES_FIELD_NUMBER: _ClassVar[int]
     LEASE_IDS_FIELD_NUMBER: _ClassVar[int]
+    TTLS_MS_FIELD_NUMBER: _ClassVar[int]
+    KEEP_EXPIRY_FIELD_NUMBER: _ClassVar[int]
     keys: _containers.RepeatedScalarFieldContainer[bytes]
     values: _containers.RepeatedScalarFieldContainer[bytes]
     deletes: _containers.RepeatedScalarFieldContainer[int]
     lease_ids: _containers.RepeatedScalarFieldContainer[int]
-    def __init__(self, keys: _Optional[_Iterable[bytes]] = ..., values: _Optional[_Iterable[bytes]] = ..., deletes: _Optional[_Iterable[int]] = ..., lease_ids: _Optional[_Iterable[int]] = ...) -> None: ...
+    ttls_ms: _containers.RepeatedScalarFieldContainer[int]
+    keep_expiry: _containers.RepeatedScalarFieldContainer[int]
+    def __init__(self, keys: _Optional[_Iterable[bytes]] = ..., values: _Optional[_Iterable[bytes]] = ..., deletes: _Optional[_Iterable[int]] = ..., lease_ids: _Optional[_Iterable[int]] = ..., ttls_ms: _Optional[_Iterable[int]] = ..., keep_expiry: _Optional[_Iterable[int]] = ...) -> None: ...
 
 class TxnCommand(_message.Message):
     __slots__ = ("compares", "success", "failure")
@@ -273,20 +307,29 @@ class TxnCommand(_message.Message):
     def __init__(self, compares: _Optional[_Iterable[_Union[TxnCommand.Compare, _Mapping]]] = ..., success: _Optional[_Iterable[_Union[TxnCommand.Operation, _Mapping]]] = ..., failure: _Optional[_Iterable[_Union[TxnCommand.Operation, _Mapping]]] = ...) -> None: ...
 
 class StoredAnswer(_message.Message):
-    __slots__ = ("revision", "repeated", "put", "delete", "delete_range", "compare_and_set", "batch_write", "list", "register_client", "done", "failed", "txn", "get", "range", "grant_lease", "revoke_lease", "user_data", "send")
+    __slots__ = ("revision", "repeated", "put", "delete", "delete_range", "compare_and_set", "batch_write", "list", "register_client", "done", "failed", "txn", "get", "range", "grant_lease", "revoke_lease", "user_data", "send", "touch", "increment")
     class Record(_message.Message):
-        __slots__ = ("value", "create_revision", "mod_revision", "version", "lease_id")
+        __slots__ = ("value", "create_revision", "mod_revision", "version", "lease_id", "expire_ms")
         VALUE_FIELD_NUMBER: _ClassVar[int]
         CREATE_REVISION_FIELD_NUMBER: _ClassVar[int]
         MOD_REVISION_FIELD_NUMBER: _ClassVar[int]
         VERSION_FIELD_NUMBER: _ClassVar[int]
         LEASE_ID_FIELD_NUMBER: _ClassVar[int]
+        EXPIRE_MS_FIELD_NUMBER: _ClassVar[int]
         value: bytes
         create_revision: int
         mod_revision: int
         version: int
         lease_id: int
-        def __init__(self, value: _Optional[bytes] = ..., create_revision: _Optional[int] = ..., mod_revision: _Optional[int] = ..., version: _Optional[int] = ..., lease_id: _Optional[int] = ...) -> None: ...
+        expire_ms: int
+        def __init__(self, value: _Optional[bytes] = ..., create_revision: _Optional[int] = ..., mod_revision: _Optional[int] = ..., version: _Optional[int] = ..., lease_id: _Optional[int] = ..., expire_ms: _Optional[int] = ...) -> None: ...
+    class Increment(_message.Message):
+        __slots__ = ("value", "expire_ms")
+        VALUE_FIELD_NUMBER: _ClassVar[int]
+        EXPIRE_MS_FIELD_NUMBER: _ClassVar[int]
+        value: int
+        expire_ms: int
+        def __init__(self, value: _Optional[int] = ..., expire_ms: _Optional[int] = ...) -> None: ...
     class Put(_message.Message):
         __slots__ = ("record",)
         RECORD_FIELD_NUMBER: _ClassVar[int]
@@ -394,6 +437,8 @@ class StoredAnswer(_message.Message):
     REVOKE_LEASE_FIELD_NUMBER: _ClassVar[int]
     USER_DATA_FIELD_NUMBER: _ClassVar[int]
     SEND_FIELD_NUMBER: _ClassVar[int]
+    TOUCH_FIELD_NUMBER: _ClassVar[int]
+    INCREMENT_FIELD_NUMBER: _ClassVar[int]
     revision: int
     repeated: int
     put: StoredAnswer.Put
@@ -412,4 +457,6 @@ class StoredAnswer(_message.Message):
     revoke_lease: StoredAnswer.RevokeLease
     user_data: _user_data_pb2.UserDataResponse
     send: bytes
-    def __init__(self, revision: _Optional[int] = ..., repeated: _Optional[int] = ..., put: _Optional[_Union[StoredAnswer.Put, _Mapping]] = ..., delete: _Optional[_Union[StoredAnswer.Delete, _Mapping]] = ..., delete_range: _Optional[_Union[StoredAnswer.DeleteRange, _Mapping]] = ..., compare_and_set: _Optional[_Union[StoredAnswer.Compared, _Mapping]] = ..., batch_write: _Optional[_Union[StoredAnswer.BatchWrite, _Mapping]] = ..., list: _Optional[_Union[StoredAnswer.List, _Mapping]] = ..., register_client: _Optional[_Union[StoredAnswer.RegisterClient, _Mapping]] = ..., done: _Optional[_Union[StoredAnswer.Done, _Mapping]] = ..., failed: _Optional[_Union[StoredAnswer.Failed, _Mapping]] = ..., txn: _Optional[_Union[StoredAnswer.Txn, _Mapping]] = ..., get: _Optional[_Union[StoredAnswer.Get, _Mapping]] = ..., range: _Optional[_Union[StoredAnswer.Range, _Mapping]] = ..., grant_lease: _Optional[_Union[StoredAnswer.GrantLease, _Mapping]] = ..., revoke_lease: _Optional[_Union[StoredAnswer.RevokeLease, _Mapping]] = ..., user_data: _Optional[_Union[_user_data_pb2.UserDataResponse, _Mapping]] = ..., send: _Optional[bytes] = ...) -> None: ...
+    touch: StoredAnswer.Get
+    increment: StoredAnswer.Increment
+    def __init__(self, revision: _Optional[int] = ..., repeated: _Optional[int] = ..., put: _Optional[_Union[StoredAnswer.Put, _Mapping]] = ..., delete: _Optional[_Union[StoredAnswer.Delete, _Mapping]] = ..., delete_range: _Optional[_Union[StoredAnswer.DeleteRange, _Mapping]] = ..., compare_and_set: _Optional[_Union[StoredAnswer.Compared, _Mapping]] = ..., batch_write: _Optional[_Union[StoredAnswer.BatchWrite, _Mapping]] = ..., list: _Optional[_Union[StoredAnswer.List, _Mapping]] = ..., register_client: _Optional[_Union[StoredAnswer.RegisterClient, _Mapping]] = ..., done: _Optional[_Union[StoredAnswer.Done, _Mapping]] = ..., failed: _Optional[_Union[StoredAnswer.Failed, _Mapping]] = ..., txn: _Optional[_Union[StoredAnswer.Txn, _Mapping]] = ..., get: _Optional[_Union[StoredAnswer.Get, _Mapping]] = ..., range: _Optional[_Union[StoredAnswer.Range, _Mapping]] = ..., grant_lease: _Optional[_Union[StoredAnswer.GrantLease, _Mapping]] = ..., revoke_lease: _Optional[_Union[StoredAnswer.RevokeLease, _Mapping]] = ..., user_data: _Optional[_Union[_user_data_pb2.UserDataResponse, _Mapping]] = ..., send: _Optional[bytes] = ..., touch: _Optional[_Union[StoredAnswer.Get, _Mapping]] = ..., increment: _Optional[_Union[StoredAnswer.Increment, _Mapping]] = ...) -> None: ...

@@ -124,7 +124,7 @@ class Endpoint:
         if request.ranges or len(request.keys) > _FEW_KEYS:
             await self._turns.take()
         response = remote_rows.serve(self._node.state, request)
-        response.revision = self._node.revision
+        response.revision, response.clock_ms = self._node.revision, self._node.replica.machine.clock_ms
         return response
 
     async def describe(self) -> DescribeResponse:

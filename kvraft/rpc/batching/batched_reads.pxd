@@ -2,6 +2,7 @@ cimport cython
 
 from kvraft.api.protowire cimport Writer
 from kvraft.machine cimport fields
+from kvraft.machine.records cimport has_deadline
 from kvraft.rpc.admission cimport policy
 from kvraft.rpc.batching.call_group cimport CallGroup
 from kvraft.rpc.core.header cimport header_field

@@ -9,15 +9,16 @@ from kvraft.api.errors import RequestError
 from kvraft.api.operations import operations
 from kvraft.api.protowire import Writer
 from kvraft.machine import fields, keys
-from kvraft.machine.records import KvRecord
+from kvraft.machine.records import KvRecord, has_deadline
 from kvraft.node.serving import Serving
 from kvraft.rpc.admission import policy
 from kvraft.rpc.admission.calls import SMALL_RESPONSE_BYTES
 from kvraft.rpc.batching.call_group import CallGroup
 from kvraft.rpc.core.header import ResponseHeaders, header_field
+from kvraft.rpc.kv.deadlines import Deadlines
 from kvraft.rpc.kv.kv_requests import check_key
 from kvraft.rpc.kv.kv_responses import write_key_value
-from kvraft.v1 import kv_pb2
+from kvraft.v1 import common_pb2, kv_pb2
 
 if TYPE_CHECKING:
     from kvraft.transport.nghttp2 import Stream
@@ -85,7 +86,16 @@ class BatchedReads:
             try:
                 if must_check:
                     refusal = group.refusal()
-                answer: bytes | Exception = refusal or _response(header, key, state_get(keys.KV + key))
+                row = None if refusal else state_get(keys.KV + key)
+                if row is not None and has_deadline(row):
+                    deadlines = Deadlines(
+                        self._node, common_pb2.CONSISTENCY_LINEARIZABLE, self._node.clock_ms
+                    )
+                    row = deadlines.visible(row)
+                    if deadlines.is_in_doubt:
+                        group.hand_over(stream)
+                        continue
+                answer: bytes | Exception = refusal or _response(header, key, row)
             except Exception as error:  # noqa: BLE001 - becomes the status of this call
                 answer = error
             if isinstance(answer, bytes):

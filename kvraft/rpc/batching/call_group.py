@@ -29,8 +29,8 @@ if TYPE_CHECKING:
 
 
 class CallGroup:
-    """Unary calls that share authentication and metrics. Each must end in `respond`, `fail` or `drop`,
-    followed by `settle`."""
+    """Unary calls that share authentication and metrics. Each must end in `respond`, `fail`, `drop` or
+    `hand_over`, followed by `settle`."""
 
     __slots__ = (
         "_calls",
@@ -101,6 +101,11 @@ class CallGroup:
     def drop(self) -> None:
         """Ends a call that was cancelled or has expired."""
         self._end(CANCELLED)
+
+    def hand_over(self, stream: Stream) -> None:
+        """Leaves a read to its ordinary handler, which admits and counts it as a new call."""
+        self.drop()
+        self._unary.serve_in_task(stream)
 
     def refusal(self) -> RequestError | None:
         """Returns the error for a read if the credentials have lapsed or the connection has too many unread

@@ -1,5 +1,4 @@
 cimport cython
-from libc.stdint cimport uint64_t
 
 from kvraft.api.protowire cimport Writer, field_size
 from kvraft.machine cimport fields, plain
@@ -22,7 +21,7 @@ cdef class ListBuilder:
     @cython.locals(bytes_left=Py_ssize_t)
     cpdef bint step(self, state) except -1
     cpdef tuple result(self)
-    cdef _add_put(self, bytes key, bytes value, bint return_previous, uint64_t lease_id)
+    cdef _add_put(self, bytes key, bytes value)
     cdef _add_plain_send(self, position, plain.Outgoing message)
     cdef Py_ssize_t _add_any(self, position, state) except -1
 

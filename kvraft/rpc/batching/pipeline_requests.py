@@ -72,7 +72,7 @@ class ListBuilder:
             scanned = self._scanned[position]
             start = self._writer.begin(fields.CommandList_commands)
             if isinstance(scanned, plain.Put) and _is_valid_put(scanned.key, scanned.value):
-                self._add_put(scanned.key, scanned.value, False, 0)
+                self._add_put(scanned.key, scanned.value)
             elif isinstance(scanned, plain.Outgoing) and message_requests.is_valid_plain(scanned):
                 self._add_plain_send(position, scanned)
             else:
@@ -105,9 +105,11 @@ class ListBuilder:
         others = (self._commands[at] for at, scanned in enumerate(self._scanned[:-1]) if scanned is None)
         return self.work >= _SPLIT_WORK_MIN or any(map(_returns_values, others))
 
-    def _add_put(self, key: bytes, value: bytes, return_previous: bool, lease_id: int) -> None:
-        """Encodes a valid put, which `result` admits."""
-        write_put(self._writer, key, value, return_previous, lease_id)
+    def _add_put(self, key: bytes, value: bytes) -> None:
+        """Encodes a valid put without options, which `result` admits."""
+        start = self._writer.begin(fields.Command_put)
+        write_put(self._writer, key, value)
+        self._writer.end(start)
         self.puts += 1
         self.work += 1
 
@@ -127,11 +129,6 @@ class ListBuilder:
     def _add_any(self, position: int, state: StateReader) -> int:
         """Admits, validates and encodes the command at a position. Returns its size."""
         kind, request = _content(self._commands[position])
-        if kind == "put" and not request.HasField("request_id"):
-            key, value = request.key, request.value
-            if _is_valid_put(key, value):
-                self._add_put(key, value, request.return_previous, request.lease_id)
-                return len(key) + len(value)
         path = f"writes.commands[{position}]"
         if kind == "user_data":
             path += ".user_data"
@@ -164,7 +161,7 @@ def _is_valid_put(key: bytes, value: bytes) -> bool:
 
 def _returns_values(each: pipeline_pb2.WriteCommand) -> bool:
     returns_previous = each.put.return_previous or each.delete.return_previous
-    return returns_previous or each.WhichOneof("command") in ("compare_and_set", "txn")
+    return returns_previous or each.WhichOneof("command") in ("compare_and_set", "touch", "txn")
 
 
 def write_results(

@@ -37,8 +37,10 @@ from kvraft.rpc.core.freshness import until_fresh
 from kvraft.rpc.core.header import ResponseHeaders
 from kvraft.rpc.core.meters import CANCELLED, SUCCEEDED
 from kvraft.rpc.core.rules import check_consistency, invalid
+from kvraft.rpc.kv.deadlines import Deadlines, advance_time
 from kvraft.rpc.users.feeds import push_completion
 from kvraft.v1 import pipeline_pb2
+from kvraft.v1.common_pb2 import CONSISTENCY_LINEARIZABLE
 from kvraft.wire.status import fill_error
 
 REFUSAL_DELAY_S = 0.1
@@ -226,23 +228,40 @@ class PipelineServicer:
         """Fills in the values of a read batch, and returns their revision."""
         _verify_batch()
         pipeline_requests.check_reads(batch)
+        revision, values, is_in_doubt = await self._read_keys(batch, outbox)
+        if is_in_doubt:
+            revision, values, _ = await self._read_keys(batch, outbox, await advance_time(self._node))
+        response.MergeFromString(values)
+        return revision
+
+    async def _read_keys(
+        self, batch: pipeline_pb2.ReadBatch, outbox: Outbox, least_ms: int = 0
+    ) -> tuple[int, bytes, bool]:
+        """Returns the revision and the encoded values of a read batch, and whether one may have expired."""
         node, row_keys = self._node, [keys.KV + key for key in batch.keys]
         rows: Iterator[bytes | None]
-        if node.cells.cell_id:  # cell 0 stores all keys
+        if node.cells.cell_id:  # cell 0 stores all keys, and is always read linearizably
             check_consistency(batch.consistency, batch.min_revision)
             await outbox.until_room()
             node.cells.proxied["read"] += 1
             found = await node.cells.read_home(row_keys)
-            revision = found.revision
+            revision, deadlines = (
+                found.revision,
+                Deadlines(node, CONSISTENCY_LINEARIZABLE, max(least_ms, found.clock_ms)),
+            )
             rows = (row.value if row.HasField("value") else None for row in found.rows)
         else:
             await until_fresh(node, batch.consistency, batch.min_revision)
             await outbox.until_room()
             # Nothing is awaited from here on, so all values are of one revision.
-            revision, rows = node.revision, map(node.state.get, row_keys)
+            revision, deadlines = (
+                node.revision,
+                Deadlines(node, batch.consistency, max(least_ms, node.clock_ms)),
+            )
+            rows = map(node.state.get, row_keys)
         _verify_batch()
-        response.MergeFromString(pipeline_requests.read_results(batch.keys, rows))
-        return revision
+        values = pipeline_requests.read_results(batch.keys, map(deadlines.visible, rows))
+        return revision, values, deadlines.is_in_doubt
 
 
 def _parse(encoded: bytes) -> tuple[pipeline_pb2.PipelineRequest, RequestError | None]:

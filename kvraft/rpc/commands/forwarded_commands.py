@@ -85,8 +85,8 @@ def _check(command: command_pb2.Command, term: Term, *, is_inner: bool) -> None:
     match kind:
         case "put":
             _check_put(command.put)
-        case "delete":
-            check_key("key", command.delete.key)
+        case "delete" | "touch" | "increment":
+            check_key("key", getattr(command, kind).key)
         case "delete_range":
             _check_delete_range(command.delete_range)
         case "compare_and_set":
@@ -147,13 +147,14 @@ def _check_delete_range(delete: command_pb2.DeleteRangeCommand) -> None:
 def _check_batch(batch: command_pb2.BatchWriteCommand) -> None:
     """Validates a batch write, whose parallel arrays the state machine indexes without further checks."""
     count = len(batch.keys)
-    deletes, lease_ids = list(batch.deletes), batch.lease_ids
+    deletes = list(batch.deletes)
     if not 0 < count <= BATCH_OPERATIONS_MAX or len(batch.values) != count:
         raise invalid("batch_write", f"has {count} keys and {len(batch.values)} values")
     if deletes != sorted(set(deletes)) or (deletes and deletes[-1] >= count):
         raise invalid("batch_write.deletes", "must be operation indexes in ascending order")
-    if lease_ids and len(lease_ids) != count:
-        raise invalid("batch_write.lease_ids", f"has {len(lease_ids)} entries for {count} operations")
+    for name, column in (("lease_ids", batch.lease_ids), ("ttls_ms", batch.ttls_ms)):
+        if column and len(column) != count:
+            raise invalid(f"batch_write.{name}", f"has {len(column)} entries for {count} operations")
     for key, value in zip(batch.keys, batch.values, strict=True):
         check_key("batch_write.keys", key)
         check_value("value", value)

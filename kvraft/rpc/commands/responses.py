@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from typing import Any
 
-from kvraft.machine.results import Answer, DoneResult, Failed, PutResult, UserDataResult
+from kvraft.machine.results import Answer, DoneResult, Failed, IncrementResult, PutResult, UserDataResult
 from kvraft.machine.send_result import SendResult
 from kvraft.node.writes.refusals import request_error
 from kvraft.rpc.core.header import header_field
@@ -23,6 +23,8 @@ def body(request: Any, answer: Answer) -> bytes:
         return result.response(request)
     if isinstance(result, UserDataResult):
         return result.encoded()
+    if isinstance(result, IncrementResult):
+        return kv_responses.of_increment(result)
     if isinstance(result, Failed):
         raise request_error(result)
     return kv_responses.of_result(request, result, answer.revision).SerializeToString()

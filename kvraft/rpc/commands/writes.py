@@ -25,6 +25,8 @@ COMMANDS: dict[type[Message], Callable[[Any], Write]] = {
     kv_pb2.DeleteRangeRequest: kv_requests.delete_range_command,
     kv_pb2.CompactRevisionsRequest: kv_requests.compact_command,
     kv_pb2.CompareAndSetRequest: kv_requests.compare_and_set_command,
+    kv_pb2.TouchRequest: kv_requests.touch_command,
+    kv_pb2.IncrementRequest: kv_requests.increment_command,
     kv_pb2.BatchWriteRequest: kv_requests.batch_write_command,
     kv_pb2.TxnRequest: txn_requests.txn_command,
     lease_pb2.GrantLeaseRequest: lease_requests.grant_command,

@@ -6,7 +6,7 @@ import struct
 from dataclasses import dataclass
 
 from kvraft.machine import keys
-from kvraft.machine.records import HEADER, KvRecord
+from kvraft.machine.records import KvRecord, has_expired, value_at
 from kvraft.rpc.core.page_tokens import unknown_token
 from kvraft.rpc.kv.kv_requests import Bounds, check_key
 from kvraft.rpc.kv.kv_responses import key_value
@@ -50,9 +50,12 @@ class Query:
 
 class Slices:
     """The rows of a range, in slices of bounded work. Values count even if the caller discards them, and so
-    do deleted rows, so a slice may be empty."""
+    do deleted rows and those that have expired at `clock_ms`, so a slice may be empty."""
 
-    def __init__(self, reader: LayeredReader, bounds: Bounds, *, reverse: bool = False) -> None:
+    def __init__(
+        self, reader: LayeredReader, bounds: Bounds, clock_ms: int, *, reverse: bool = False
+    ) -> None:
+        self._clock_ms = clock_ms
         self._bounds, self._reverse = keys.kv_range(*bounds), reverse
         self._rows = reader.scan_with_tombstones(*self._bounds, reverse=reverse)
         self._last = b""
@@ -64,6 +67,8 @@ class Slices:
         for row_key, row in self._rows:
             if row is None:
                 size_bytes += _TOMBSTONE_BYTES
+            elif has_expired(row, self._clock_ms):
+                size_bytes += _TOMBSTONE_BYTES + len(row)
             else:
                 rows.append((row_key, row))
                 size_bytes += len(row_key) + len(row)
@@ -82,5 +87,5 @@ class Slices:
 
 def row_message(row: Row, *, keys_only: bool) -> kv_pb2.KeyValue:
     """Returns a stored row as an API message."""
-    record = KvRecord.decode(row[1][: HEADER.size] if keys_only else row[1])
+    record = KvRecord.decode(row[1][: value_at(row[1])] if keys_only else row[1])
     return key_value(keys.kv_user_key(row[0]), record)

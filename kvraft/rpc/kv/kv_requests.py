@@ -8,16 +8,20 @@ from __future__ import annotations
 
 from typing import NamedTuple
 
+from google.protobuf.duration_pb2 import Duration
+
+from kvraft.api.errors import RequestError
 from kvraft.api.limits import (
     BOUND_BYTES_MAX,
     DELETE_RANGE_LIMIT_MAX,
     KEY_BYTES_MAX,
+    KEY_TTL_MS_MAX,
     VALUE_BYTES_MAX,
 )
 from kvraft.api.operations import operations
 from kvraft.api.protowire import Writer
 from kvraft.internal.v1 import command_pb2
-from kvraft.machine import fields
+from kvraft.machine import features, fields
 from kvraft.machine.keys import prefix_end
 from kvraft.rpc.admission import policy
 from kvraft.rpc.admission.calls import CALL
@@ -28,10 +32,13 @@ from kvraft.rpc.core.rules import (
     invalid,
     set_request_id,
     to_write,
+    within,
 )
+from kvraft.rpc.validation import feature_level
 from kvraft.v1 import kv_pb2
 
 _OPERATIONS = operations()
+_UINT64_VALUES = 1 << 64
 
 
 class Bounds(NamedTuple):
@@ -47,20 +54,70 @@ def put_command(request: kv_pb2.PutRequest) -> Write:
     check_key("key", key)
     check_value("value", value)
     writer = Writer()
-    write_put(writer, key, value, request.return_previous, request.lease_id)
+    start = writer.begin(fields.Command_put)
+    write_put(writer, key, value)
+    writer.integer(fields.PutCommand_return_previous, request.return_previous)
+    writer.integer(fields.PutCommand_lease_id, request.lease_id)
+    writer.integer(fields.PutCommand_ttl_ms, _check_lifetime(request))
+    writer.integer(fields.PutCommand_keep_expiry, request.keep_expiry)
+    writer.end(start)
     writer.fields(encoded_request_id(request))
     return Write(writer.take(), _OPERATIONS[type(request)].grows, 1)
 
 
-def write_put(writer: Writer, key: bytes, value: bytes, return_previous: bool, lease_id: int) -> None:
-    """Writes the `put` field of a `Command`."""
-    start = writer.begin(fields.Command_put)
+def write_put(writer: Writer, key: bytes, value: bytes) -> None:
+    """Writes the first fields of a `PutCommand`."""
     writer.data(fields.PutCommand_key, key)
     if value:
         writer.data(fields.PutCommand_value, value)
-    writer.integer(fields.PutCommand_return_previous, return_previous)
-    writer.integer(fields.PutCommand_lease_id, lease_id)
+
+
+def _check_lifetime(put: kv_pb2.PutRequest | kv_pb2.PutOperation | kv_pb2.CompareAndSetRequest) -> int:
+    """Validates the fields that end a key's life. Returns the TTL in milliseconds, or 0 without one."""
+    has_ttl = put.HasField("ttl")
+    if not (has_ttl or put.keep_expiry):
+        return 0
+    field = "ttl" if has_ttl else "keep_expiry"
+    if put.lease_id or (has_ttl and put.keep_expiry):
+        raise invalid(
+            field, f"must not be set together with `{'lease_id' if put.lease_id else 'keep_expiry'}`"
+        )
+    feature_level.require(features.EXPIRING_KEYS, field)
+    return _check_ttl(put.ttl) if has_ttl else 0
+
+
+def _check_ttl(ttl: Duration) -> int:
+    """Validates a key's TTL, and returns it in milliseconds, rounded up."""
+    seconds, nanos = ttl.seconds, ttl.nanos
+    ttl_ms = seconds * 1_000 + (nanos + 999_999) // 1_000_000
+    if not (0 <= nanos < 1_000_000_000 and 0 < ttl_ms <= KEY_TTL_MS_MAX):
+        raise invalid("ttl", f"is {seconds + nanos / 1e9:,} s; 1 ms to 10 years are allowed")
+    return ttl_ms
+
+
+def touch_command(request: kv_pb2.TouchRequest) -> Write:
+    """Returns the command of Touch."""
+    check_key("key", request.key)
+    if not request.HasField("ttl"):
+        raise invalid("ttl", "is required")
+    command = command_pb2.Command()
+    command.touch.key, command.touch.ttl_ms = request.key, _check_ttl(request.ttl)
+    return to_write(command, request, request.request_id, work=1)
+
+
+def increment_command(request: kv_pb2.IncrementRequest) -> Write:
+    """Returns the command of Increment."""
+    check_key("key", key := request.key)
+    delta = request.delta if request.HasField("delta") else 1
+    writer = Writer()
+    start = writer.begin(fields.Command_increment)
+    writer.data(fields.IncrementCommand_key, key)
+    writer.integer(fields.IncrementCommand_delta, delta % _UINT64_VALUES)  # two's complement
+    if request.HasField("ttl"):
+        writer.integer(fields.IncrementCommand_ttl_ms, _check_ttl(request.ttl))
     writer.end(start)
+    writer.fields(encoded_request_id(request))
+    return Write(writer.take(), True, 1)
 
 
 def delete_command(request: kv_pb2.DeleteRequest) -> Write:
@@ -101,8 +158,9 @@ def compare_and_set_command(request: kv_pb2.CompareAndSetRequest) -> Write:
         check_value("value", request.value)
     elif not request.delete:
         raise invalid("delete", "is false; set it to true to delete the key, or set `value`")
-    elif request.lease_id:
-        raise invalid("lease_id", "must not be set together with `delete`")
+    elif request.lease_id or request.keep_expiry or request.HasField("ttl"):
+        field = "lease_id" if request.lease_id else "keep_expiry" if request.keep_expiry else "ttl"
+        raise invalid(field, "must not be set together with `delete`")
     command = command_pb2.Command(
         compare_and_set={
             "key": request.key,
@@ -110,6 +168,8 @@ def compare_and_set_command(request: kv_pb2.CompareAndSetRequest) -> Write:
             "value": request.value,
             "delete": request.delete,
             "lease_id": request.lease_id,
+            "ttl_ms": _check_lifetime(request),
+            "keep_expiry": request.keep_expiry,
         }
     )
     write = to_write(command, request, request.request_id, work=1)
@@ -125,6 +185,8 @@ def batch_write_command(request: kv_pb2.BatchWriteRequest) -> Write:
     values: list[bytes] = []
     deletes: list[int] = []
     lease_ids: list[int] = []
+    ttls_ms = [0] * len(request.operations)
+    kept: list[int] = []
     for position, operation in enumerate(request.operations):
         kind = operation.WhichOneof("operation")
         if kind == "put":
@@ -135,6 +197,12 @@ def batch_write_command(request: kv_pb2.BatchWriteRequest) -> Write:
             if len(value) > VALUE_BYTES_MAX:
                 check_value(f"operations[{position}].put.value", value)
             lease_ids.append(put.lease_id)
+            try:
+                ttls_ms[position] = _check_lifetime(put)
+            except RequestError as error:
+                raise within(f"operations[{position}].put", error) from None
+            if put.keep_expiry:
+                kept.append(position)
         elif kind == "delete":
             key, value = operation.delete.key, b""
             if not 0 < len(key) <= KEY_BYTES_MAX:
@@ -157,6 +225,9 @@ def batch_write_command(request: kv_pb2.BatchWriteRequest) -> Write:
     batch.deletes.extend(deletes)
     if any(lease_ids):
         batch.lease_ids.extend(lease_ids)
+    if any(ttls_ms):
+        batch.ttls_ms.extend(ttls_ms)
+    batch.keep_expiry.extend(kept)
     set_request_id(command, request.request_id)
     return Write(command.SerializeToString(), grows_state=len(deletes) < count, work=count)
 

@@ -16,19 +16,23 @@ from kvraft.machine.results import (
     DeleteResult,
     GetResult,
     GrantLeaseResult,
+    IncrementResult,
     PutResult,
     RangeResult,
     Result,
     RevokeLeaseResult,
+    TouchResult,
     TxnOperationResult,
     TxnResult,
 )
 from kvraft.v1 import kv_pb2, lease_pb2
 
+_UINT64_VALUES = 1 << 64
+
 
 def write_key_value(writer: Writer, key: bytes, record: KvRecord) -> None:
     """Writes the fields of a `KeyValue`."""
-    value, create_revision, mod_revision, version, lease_id = record
+    value, create_revision, mod_revision, version, lease_id, expire_ms = record
     writer.data(fields.KeyValue_key, key)
     if value:
         writer.data(fields.KeyValue_value, value)
@@ -36,6 +40,8 @@ def write_key_value(writer: Writer, key: bytes, record: KvRecord) -> None:
     writer.integer(fields.KeyValue_mod_revision, mod_revision)
     writer.integer(fields.KeyValue_version, version)
     writer.integer(fields.KeyValue_lease_id, lease_id)
+    if expire_ms:
+        writer.timestamp(fields.KeyValue_expire_time, expire_ms)
 
 
 def key_value(key: bytes, record: KvRecord) -> kv_pb2.KeyValue:
@@ -50,6 +56,15 @@ def found(key: bytes, record: KvRecord | None) -> kv_pb2.KeyValue | None:
     return None if record is None else key_value(key, record)
 
 
+def of_increment(result: IncrementResult) -> bytes:
+    """Returns the encoded response to an increment."""
+    writer = Writer()
+    writer.integer(fields.IncrementResponse_value, result.value % _UINT64_VALUES)  # two's complement
+    if result.expire_ms:
+        writer.timestamp(fields.IncrementResponse_expire_time, result.expire_ms)
+    return writer.take()
+
+
 def of_result(request: Any, result: Result | TxnOperationResult, revision: int) -> Message:
     """Returns the response to a command, or to an operation of a transaction, that ran at `revision`."""
     match result:
@@ -61,6 +76,8 @@ def of_result(request: Any, result: Result | TxnOperationResult, revision: int) 
             return kv_pb2.DeleteRangeResponse(deleted=count, more=more)
         case CompareAndSetResult(succeeded=succeeded, current=current):
             return kv_pb2.CompareAndSetResponse(succeeded=succeeded, current=found(request.key, current))
+        case TouchResult(record=record):
+            return kv_pb2.TouchResponse(kv=found(request.key, record))
         case BatchWriteResult():
             return kv_pb2.BatchWriteResponse(existed=result.existed)
         case GetResult(record=record):

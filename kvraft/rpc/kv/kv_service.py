@@ -14,8 +14,8 @@ import sys
 from collections.abc import AsyncIterator
 from contextlib import ExitStack
 
-from kvraft.machine import kv
-from kvraft.machine.records import HEADER
+from kvraft.machine import keys, kv
+from kvraft.machine.records import KvRecord, value_at
 from kvraft.node.serving import Serving
 from kvraft.rpc.admission.sending import send
 from kvraft.rpc.core import page_tokens, rules
@@ -23,6 +23,7 @@ from kvraft.rpc.core.context import Context
 from kvraft.rpc.core.freshness import until_fresh
 from kvraft.rpc.core.header import ResponseHeaders
 from kvraft.rpc.kv import kv_requests, kv_responses
+from kvraft.rpc.kv.deadlines import Deadlines, advance_time
 from kvraft.rpc.kv.key_pages import Query, Slices, row_message
 from kvraft.rpc.kv.kv_requests import Bounds
 from kvraft.rpc.kv.watch_service import WatchService
@@ -50,10 +51,22 @@ class KvServicer:
         await until_fresh(self._node, request.consistency, request.min_revision)
         node = self._node
         await node.cells.read_turns.take()  # a BatchCall can have 128 of the largest value
-        return kv_pb2.GetResponse(
-            header=self._headers.at(node.revision),
-            kv=kv_responses.found(key, kv.get(node.state, key)),
-        )
+        deadlines = Deadlines(node, request.consistency, node.clock_ms)
+        row = deadlines.visible(node.state.get(keys.kv_key(key)))
+        record = None if row is None else KvRecord.decode(row)
+        if deadlines.is_in_doubt:
+            least_ms = await advance_time(node)
+            record = kv.get(node.state, key, max(least_ms, node.clock_ms))
+        return kv_pb2.GetResponse(header=self._headers.at(node.revision), kv=kv_responses.found(key, record))
+
+    async def _begin_range(self, bounds: Bounds, consistency: int) -> int:
+        """Waits for a turn to read a range of the fresh state. Returns the time at which keys expire in it.
+        The caller must read the state before its next await."""
+        node, least_ms = self._node, 0
+        if Deadlines(node, consistency, node.clock_ms).doubts_range(*keys.kv_range(*bounds)):
+            least_ms = await advance_time(node)
+        await node.cells.read_turns.take()
+        return Deadlines(node, consistency, max(least_ms, node.clock_ms)).clock_ms
 
     async def Range(self, request: kv_pb2.RangeRequest, _context: Context) -> kv_pb2.RangeResponse:
         query = Query(kv_requests.check_range(request.range), request.reverse, request.keys_only)
@@ -63,19 +76,19 @@ class KvServicer:
         last_key, page_revision = page_tokens.decode(query.encoded, request.page_token)
         bounds = query.after(last_key) if last_key else query.bounds
         await until_fresh(self._node, request.consistency, request.min_revision, page_revision)
-        await self._node.cells.read_turns.take()
+        clock_ms = await self._begin_range(bounds, request.consistency)
         revision = self._node.revision
-        page, more = await self._page(query, bounds, page_size)
+        slices = Slices(self._node.stored, bounds, clock_ms, reverse=query.reverse)
+        page, more = await self._page(query, slices, page_size)
         return kv_pb2.RangeResponse(
             header=self._headers.at(revision),
             kvs=page,
             next_page_token=page_tokens.encode(query.encoded, revision, page[-1].key) if more else "",
         )
 
-    async def _page(self, query: Query, bounds: Bounds, page_size: int) -> tuple[list[kv_pb2.KeyValue], bool]:
+    async def _page(self, query: Query, slices: Slices, page_size: int) -> tuple[list[kv_pb2.KeyValue], bool]:
         """Returns a page of the current revision, and whether more keys follow."""
         page, size_bytes, taken = list[kv_pb2.KeyValue](), 0, 0
-        slices = Slices(self._node.stored, bounds, reverse=query.reverse)
         with ExitStack() as stack:
             while not slices.has_ended:
                 if taken == _DIRECT_SLICES_MAX:
@@ -87,7 +100,7 @@ class KvServicer:
                     if len(page) == page_size or size_bytes >= PAGE_BYTES_MAX:
                         return page, True
                     page.append(row_message(row, keys_only=query.keys_only))
-                    size_bytes += len(row[0]) - 1 + (0 if query.keys_only else len(row[1]) - HEADER.size)
+                    size_bytes += len(row[0]) - 1 + (0 if query.keys_only else len(row[1]) - value_at(row[1]))
         return page, False
 
     async def _count(self, query: Query, request: kv_pb2.RangeRequest) -> kv_pb2.RangeResponse:
@@ -95,10 +108,10 @@ class KvServicer:
         if request.page_token:
             raise rules.invalid("page_token", "must not be set together with `count_only`")
         await until_fresh(self._node, request.consistency, request.min_revision)
-        await self._node.cells.read_turns.take()
+        clock_ms = await self._begin_range(query.bounds, request.consistency)
         revision = self._node.revision
         with self._node.views.open() as view:
-            slices = Slices(view, query.bounds)
+            slices = Slices(view, query.bounds, clock_ms)
             count = len(slices.take())
             while not slices.has_ended:
                 await self._pause()
@@ -108,12 +121,12 @@ class KvServicer:
     async def StreamRange(self, request: kv_pb2.StreamRangeRequest, context: Context) -> None:
         bounds = kv_requests.check_range(request.range)
         await until_fresh(self._node, request.consistency, request.min_revision)
-        await self._node.cells.read_turns.take()
+        clock_ms = await self._begin_range(bounds, request.consistency)
         header, compacted = self._headers.at(self._node.revision), kv.compact_revision(self._node.state)
         left = request.limit or sys.maxsize
         with self._node.views.open() as view:
             view.verifies_pages = not request.limit  # as for an export
-            slices, is_first = Slices(view, bounds, reverse=request.reverse), True
+            slices, is_first = Slices(view, bounds, clock_ms, reverse=request.reverse), True
             while True:
                 page = [row_message(row, keys_only=request.keys_only) for row in slices.take(left)]
                 left -= len(page)

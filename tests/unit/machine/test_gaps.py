@@ -10,6 +10,7 @@ import pytest
 
 from kvraft.api.shards import SLOTS_PER_SHARD, shard_of
 from kvraft.machine import gaps, shards
+from kvraft.machine.keys import timer_key
 from kvraft.machine.machine import Machine
 from kvraft.machine.users.accounts import sessions
 from kvraft.machine.users.core import keys, outbox, timers
@@ -45,7 +46,7 @@ def state_with(status: int, index_key: Callable[[int], bytes]) -> CountingState:
 
 POLLS: dict[str, tuple[Callable[[int], bytes], Callable[[StateReader], object]]] = {
     "timers": (
-        lambda number: timers.key(number, b"p", keys.user_key(USER)),
+        lambda number: timer_key(number, b"p", keys.user_key(USER)),
         lambda state: timers.has_due(state, NOW_MS),
     ),
     "due index": (
@@ -80,7 +81,7 @@ def test_a_poll_does_not_read_the_entries_of_unserved_shards_again(index: str, s
 
 def test_future_timers_are_not_read() -> None:
     state = state_with(
-        shards.INCOMING, lambda number: timers.key(NOW_MS + 1 + number, b"p", keys.user_key(USER))
+        shards.INCOMING, lambda number: timer_key(NOW_MS + 1 + number, b"p", keys.user_key(USER))
     )
     assert not timers.has_due(state, NOW_MS)
     assert state.scanned == 0

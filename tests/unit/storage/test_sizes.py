@@ -14,8 +14,9 @@ import pytest
 from kvraft.api.shards import SHARDS
 from kvraft.machine import keys as machine_keys
 from kvraft.machine import shards
+from kvraft.machine.keys import timer_key
 from kvraft.machine.users.changes import change_rows
-from kvraft.machine.users.core import keys, outbox, timers
+from kvraft.machine.users.core import keys, outbox
 from kvraft.machine.users.history import history_rows, journal
 from kvraft.machine.users.media import media_rows
 from kvraft.machine.users.queues import push_feed
@@ -51,7 +52,7 @@ def kinds_of_keys(name: str) -> dict[bytes, str]:
         "keys": [machine_keys.kv_key(name.encode()), machine_keys.lease_key(1)],
         "audit": [keys.audit_key(1)],
         "auth": [keys.role_key(name)],
-        "timers": [timers.key(1, b"j", journal.key(name))],
+        "timers": [timer_key(1, b"j", journal.key(name))],
         "other": [machine_keys.MACHINE, shards.MAP],
     }
     assert by_kind.keys() == set(sizes.KINDS)

@@ -21,7 +21,7 @@ import click
 import grpc
 from google.protobuf import json_format
 
-from kvctl.import_export.key_lines import Record
+from kvctl.import_export.key_lines import Record, deadline_after
 from kvctl.import_export.sources.source import PAGE_KEYS, TIMEOUT_S, Options, Source, parsing_address
 from kvraft.api import text_files
 from kvraft.api.addresses import grpc_target
@@ -68,7 +68,7 @@ class _Etcd:
         self._call = call
         self._login = {"name": unquote(url.username or ""), "password": unquote(url.password or "")}
         self._token = self._authenticate() if url.username else ""
-        self._ttls: dict[str, int | None] = {"0": None}
+        self._deadlines_s: dict[str, float | None] = {"0": None}
         self._keys = KeyRange.prefix(options.prefix)
         self.revision = options.revision
         counted = self._range(self._keys.start, count_only=True)
@@ -82,7 +82,7 @@ class _Etcd:
             page = self._range(start, limit=PAGE_KEYS)
             for kv in page.get("kvs", ()):
                 key = b64decode(kv["key"])
-                yield Record(key, b64decode(kv.get("value", "")), self._ttl_s(kv.get("lease", "0")))
+                yield Record(key, b64decode(kv.get("value", "")), self._deadline_s(kv.get("lease", "0")))
                 start, count = key + b"\0", count + 1
             more = bool(page.get("more") and page.get("kvs"))
         if count != self.count:
@@ -98,11 +98,13 @@ class _Etcd:
                 raise
             raise OSError(f"etcd has compacted revision {self.revision}; import from the start") from None
 
-    def _ttl_s(self, lease: str) -> int | None:
-        """Returns the granted TTL and not the remaining one, since nobody renews the copy."""
-        if lease not in self._ttls:
-            self._ttls[lease] = int(self._request("lease/timetolive", {"ID": lease}).get("grantedTTL", 1))
-        return self._ttls[lease]
+    def _deadline_s(self, lease: str) -> float | None:
+        """Returns when a lease ends unless it is renewed. etcd rounds the remaining seconds down, and reports
+        -1 for a lease that has ended."""
+        if lease not in self._deadlines_s:
+            remaining_s = int(self._request("lease/timetolive", {"ID": lease}).get("TTL", 0))
+            self._deadlines_s[lease] = deadline_after(remaining_s + 1)
+        return self._deadlines_s[lease]
 
     def _authenticate(self) -> str:
         return str(self._call("auth/authenticate", self._login, "").get("token", ""))

@@ -20,7 +20,7 @@ from redis.connection import parse_url
 from redis.exceptions import AskError, NoPermissionError, RedisError, ResponseError
 
 from kvctl.import_export.json_lines import BadLineError
-from kvctl.import_export.key_lines import Record
+from kvctl.import_export.key_lines import Record, deadline_after
 from kvctl.import_export.sources.source import PAGE_KEYS, TIMEOUT_S, Item, Options, Source, parsing_address
 from kvraft.api import text_files
 from kvraft.tls.files import TlsFiles
@@ -149,7 +149,7 @@ def _read(server: Any, keys: list[bytes]) -> Iterator[Item]:
             continue
         error = next((each for each in (value, ttl_ms) if isinstance(each, Exception)), None)
         if error is None:
-            yield Record(key, value, ttl_ms / 1000 if ttl_ms >= 0 else None)
+            yield Record(key, value, deadline_after(ttl_ms / 1000 if ttl_ms >= 0 else None))
         elif isinstance(error, NoPermissionError):
             yield BadLineError(f"key {key[:80]!r} is forbidden by the Redis ACL: {error}")
         elif "WRONGTYPE" in str(error):

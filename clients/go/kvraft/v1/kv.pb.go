@@ -4,6 +4,9 @@
 // MiB. A write returns after a majority has fsynced it and the responding node has applied it. See
 // docs/reference/errors.md for error reasons.
 //
+// A write can set one of `lease_id`, `ttl` and `keep_expiry`. With none, the key is permanent. From
+// its deadline on, a key is missing for every read and write.
+//
 // An oversized field returns INVALID_ARGUMENT. gRPC itself rejects a request far above 4 MiB with
 // RESOURCE_EXHAUSTED.
 
@@ -18,6 +21,8 @@ package kvraftv1
 import (
 	protoreflect "google.golang.org/protobuf/reflect/protoreflect"
 	protoimpl "google.golang.org/protobuf/runtime/protoimpl"
+	durationpb "google.golang.org/protobuf/types/known/durationpb"
+	timestamppb "google.golang.org/protobuf/types/known/timestamppb"
 	reflect "reflect"
 	sync "sync"
 	unsafe "unsafe"
@@ -38,7 +43,7 @@ const (
 	EventKind_EVENT_KIND_UNSPECIFIED EventKind = 0
 	// The key was written.
 	EventKind_EVENT_KIND_PUT EventKind = 1
-	// The key was deleted, or its lease expired or was revoked.
+	// The key was deleted or has expired, or its lease has ended.
 	EventKind_EVENT_KIND_DELETE EventKind = 2
 )
 
@@ -141,7 +146,7 @@ func (x Compare_Relation) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Compare_Relation.Descriptor instead.
 func (Compare_Relation) EnumDescriptor() ([]byte, []int) {
-	return file_kvraft_v1_kv_proto_rawDescGZIP(), []int{24, 0}
+	return file_kvraft_v1_kv_proto_rawDescGZIP(), []int{28, 0}
 }
 
 // A key with its value and metadata.
@@ -158,7 +163,9 @@ type KeyValue struct {
 	// Number of writes since the key was created, starting at 1.
 	Version uint64 `protobuf:"varint,5,opt,name=version,proto3" json:"version,omitempty"`
 	// ID of the key's lease (0: none). The key is deleted when the lease expires or is revoked.
-	LeaseId       uint64 `protobuf:"varint,6,opt,name=lease_id,json=leaseId,proto3" json:"lease_id,omitempty"`
+	LeaseId uint64 `protobuf:"varint,6,opt,name=lease_id,json=leaseId,proto3" json:"lease_id,omitempty"`
+	// When the key expires. Unset if it has no TTL.
+	ExpireTime    *timestamppb.Timestamp `protobuf:"bytes,7,opt,name=expire_time,json=expireTime,proto3" json:"expire_time,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -235,6 +242,13 @@ func (x *KeyValue) GetLeaseId() uint64 {
 	return 0
 }
 
+func (x *KeyValue) GetExpireTime() *timestamppb.Timestamp {
+	if x != nil {
+		return x.ExpireTime
+	}
+	return nil
+}
+
 // Request for Put.
 type PutRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -248,7 +262,11 @@ type PutRequest struct {
 	// NOT_FOUND with reason LEASE_NOT_FOUND.
 	LeaseId uint64 `protobuf:"varint,4,opt,name=lease_id,json=leaseId,proto3" json:"lease_id,omitempty"`
 	// Optional. Deduplicates retries of this write.
-	RequestId     *RequestId `protobuf:"bytes,5,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
+	RequestId *RequestId `protobuf:"bytes,5,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
+	// Time after which the key expires, 1 ms to 10 years.
+	Ttl *durationpb.Duration `protobuf:"bytes,6,opt,name=ttl,proto3" json:"ttl,omitempty"`
+	// Whether the key keeps its deadline or lease. A missing key fails with reason KEY_NOT_FOUND.
+	KeepExpiry    bool `protobuf:"varint,7,opt,name=keep_expiry,json=keepExpiry,proto3" json:"keep_expiry,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -316,6 +334,20 @@ func (x *PutRequest) GetRequestId() *RequestId {
 		return x.RequestId
 	}
 	return nil
+}
+
+func (x *PutRequest) GetTtl() *durationpb.Duration {
+	if x != nil {
+		return x.Ttl
+	}
+	return nil
+}
+
+func (x *PutRequest) GetKeepExpiry() bool {
+	if x != nil {
+		return x.KeepExpiry
+	}
+	return false
 }
 
 // Response from Put.
@@ -1279,7 +1311,12 @@ type CompareAndSetRequest struct {
 	// ID of the lease to attach (0: none). Valid only with `value`.
 	LeaseId uint64 `protobuf:"varint,5,opt,name=lease_id,json=leaseId,proto3" json:"lease_id,omitempty"`
 	// Optional. Deduplicates retries of this write.
-	RequestId     *RequestId `protobuf:"bytes,6,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
+	RequestId *RequestId `protobuf:"bytes,6,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
+	// Time after which the key expires, 1 ms to 10 years. Valid only with `value`.
+	Ttl *durationpb.Duration `protobuf:"bytes,7,opt,name=ttl,proto3" json:"ttl,omitempty"`
+	// Whether the key keeps its deadline or lease. A missing key fails with reason KEY_NOT_FOUND.
+	// Valid only with `value`.
+	KeepExpiry    bool `protobuf:"varint,8,opt,name=keep_expiry,json=keepExpiry,proto3" json:"keep_expiry,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1367,6 +1404,20 @@ func (x *CompareAndSetRequest) GetRequestId() *RequestId {
 	return nil
 }
 
+func (x *CompareAndSetRequest) GetTtl() *durationpb.Duration {
+	if x != nil {
+		return x.Ttl
+	}
+	return nil
+}
+
+func (x *CompareAndSetRequest) GetKeepExpiry() bool {
+	if x != nil {
+		return x.KeepExpiry
+	}
+	return false
+}
+
 type isCompareAndSetRequest_Update interface {
 	isCompareAndSetRequest_Update()
 }
@@ -1449,6 +1500,262 @@ func (x *CompareAndSetResponse) GetCurrent() *KeyValue {
 	return nil
 }
 
+// Request for Touch.
+type TouchRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The key, 1 to 480 bytes.
+	Key []byte `protobuf:"bytes,1,opt,name=key,proto3" json:"key,omitempty"`
+	// Required. Time from now after which the key expires, 1 ms to 10 years.
+	Ttl *durationpb.Duration `protobuf:"bytes,2,opt,name=ttl,proto3" json:"ttl,omitempty"`
+	// Optional. Deduplicates retries of this write.
+	RequestId     *RequestId `protobuf:"bytes,3,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *TouchRequest) Reset() {
+	*x = TouchRequest{}
+	mi := &file_kvraft_v1_kv_proto_msgTypes[18]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *TouchRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*TouchRequest) ProtoMessage() {}
+
+func (x *TouchRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_kvraft_v1_kv_proto_msgTypes[18]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use TouchRequest.ProtoReflect.Descriptor instead.
+func (*TouchRequest) Descriptor() ([]byte, []int) {
+	return file_kvraft_v1_kv_proto_rawDescGZIP(), []int{18}
+}
+
+func (x *TouchRequest) GetKey() []byte {
+	if x != nil {
+		return x.Key
+	}
+	return nil
+}
+
+func (x *TouchRequest) GetTtl() *durationpb.Duration {
+	if x != nil {
+		return x.Ttl
+	}
+	return nil
+}
+
+func (x *TouchRequest) GetRequestId() *RequestId {
+	if x != nil {
+		return x.RequestId
+	}
+	return nil
+}
+
+// Response from Touch.
+type TouchResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Response header with the revision of the write, or the current revision if nothing changed.
+	Header *ResponseHeader `protobuf:"bytes,1,opt,name=header,proto3" json:"header,omitempty"`
+	// The key with its new deadline. Unset if the key does not exist.
+	Kv            *KeyValue `protobuf:"bytes,2,opt,name=kv,proto3" json:"kv,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *TouchResponse) Reset() {
+	*x = TouchResponse{}
+	mi := &file_kvraft_v1_kv_proto_msgTypes[19]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *TouchResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*TouchResponse) ProtoMessage() {}
+
+func (x *TouchResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_kvraft_v1_kv_proto_msgTypes[19]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use TouchResponse.ProtoReflect.Descriptor instead.
+func (*TouchResponse) Descriptor() ([]byte, []int) {
+	return file_kvraft_v1_kv_proto_rawDescGZIP(), []int{19}
+}
+
+func (x *TouchResponse) GetHeader() *ResponseHeader {
+	if x != nil {
+		return x.Header
+	}
+	return nil
+}
+
+func (x *TouchResponse) GetKv() *KeyValue {
+	if x != nil {
+		return x.Kv
+	}
+	return nil
+}
+
+// Request for Increment.
+type IncrementRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The key, 1 to 480 bytes.
+	Key []byte `protobuf:"bytes,1,opt,name=key,proto3" json:"key,omitempty"`
+	// Number to add, which may be negative (default 1).
+	Delta *int64 `protobuf:"varint,2,opt,name=delta,proto3,oneof" json:"delta,omitempty"`
+	// Time after which the key expires, 1 ms to 10 years. It applies only if this call creates the key.
+	Ttl *durationpb.Duration `protobuf:"bytes,3,opt,name=ttl,proto3" json:"ttl,omitempty"`
+	// Optional. Deduplicates retries of this write.
+	RequestId     *RequestId `protobuf:"bytes,4,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *IncrementRequest) Reset() {
+	*x = IncrementRequest{}
+	mi := &file_kvraft_v1_kv_proto_msgTypes[20]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *IncrementRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*IncrementRequest) ProtoMessage() {}
+
+func (x *IncrementRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_kvraft_v1_kv_proto_msgTypes[20]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use IncrementRequest.ProtoReflect.Descriptor instead.
+func (*IncrementRequest) Descriptor() ([]byte, []int) {
+	return file_kvraft_v1_kv_proto_rawDescGZIP(), []int{20}
+}
+
+func (x *IncrementRequest) GetKey() []byte {
+	if x != nil {
+		return x.Key
+	}
+	return nil
+}
+
+func (x *IncrementRequest) GetDelta() int64 {
+	if x != nil && x.Delta != nil {
+		return *x.Delta
+	}
+	return 0
+}
+
+func (x *IncrementRequest) GetTtl() *durationpb.Duration {
+	if x != nil {
+		return x.Ttl
+	}
+	return nil
+}
+
+func (x *IncrementRequest) GetRequestId() *RequestId {
+	if x != nil {
+		return x.RequestId
+	}
+	return nil
+}
+
+// Response from Increment.
+type IncrementResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Response header with the revision of this write.
+	Header *ResponseHeader `protobuf:"bytes,1,opt,name=header,proto3" json:"header,omitempty"`
+	// The counter after this call.
+	Value int64 `protobuf:"varint,2,opt,name=value,proto3" json:"value,omitempty"`
+	// When the counter expires. Unset if it has no TTL.
+	ExpireTime    *timestamppb.Timestamp `protobuf:"bytes,3,opt,name=expire_time,json=expireTime,proto3" json:"expire_time,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *IncrementResponse) Reset() {
+	*x = IncrementResponse{}
+	mi := &file_kvraft_v1_kv_proto_msgTypes[21]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *IncrementResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*IncrementResponse) ProtoMessage() {}
+
+func (x *IncrementResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_kvraft_v1_kv_proto_msgTypes[21]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use IncrementResponse.ProtoReflect.Descriptor instead.
+func (*IncrementResponse) Descriptor() ([]byte, []int) {
+	return file_kvraft_v1_kv_proto_rawDescGZIP(), []int{21}
+}
+
+func (x *IncrementResponse) GetHeader() *ResponseHeader {
+	if x != nil {
+		return x.Header
+	}
+	return nil
+}
+
+func (x *IncrementResponse) GetValue() int64 {
+	if x != nil {
+		return x.Value
+	}
+	return 0
+}
+
+func (x *IncrementResponse) GetExpireTime() *timestamppb.Timestamp {
+	if x != nil {
+		return x.ExpireTime
+	}
+	return nil
+}
+
 // One operation of BatchWrite.
 type WriteOperation struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -1465,7 +1772,7 @@ type WriteOperation struct {
 
 func (x *WriteOperation) Reset() {
 	*x = WriteOperation{}
-	mi := &file_kvraft_v1_kv_proto_msgTypes[18]
+	mi := &file_kvraft_v1_kv_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1477,7 +1784,7 @@ func (x *WriteOperation) String() string {
 func (*WriteOperation) ProtoMessage() {}
 
 func (x *WriteOperation) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_kv_proto_msgTypes[18]
+	mi := &file_kvraft_v1_kv_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1490,7 +1797,7 @@ func (x *WriteOperation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WriteOperation.ProtoReflect.Descriptor instead.
 func (*WriteOperation) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_kv_proto_rawDescGZIP(), []int{18}
+	return file_kvraft_v1_kv_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *WriteOperation) GetOperation() isWriteOperation_Operation {
@@ -1544,14 +1851,18 @@ type PutOperation struct {
 	// The value, at most 1 MiB.
 	Value []byte `protobuf:"bytes,2,opt,name=value,proto3" json:"value,omitempty"`
 	// ID of the lease to attach (0: none).
-	LeaseId       uint64 `protobuf:"varint,3,opt,name=lease_id,json=leaseId,proto3" json:"lease_id,omitempty"`
+	LeaseId uint64 `protobuf:"varint,3,opt,name=lease_id,json=leaseId,proto3" json:"lease_id,omitempty"`
+	// Time after which the key expires, 1 ms to 10 years.
+	Ttl *durationpb.Duration `protobuf:"bytes,4,opt,name=ttl,proto3" json:"ttl,omitempty"`
+	// Whether the key keeps its deadline or lease. A missing key fails with reason KEY_NOT_FOUND.
+	KeepExpiry    bool `protobuf:"varint,5,opt,name=keep_expiry,json=keepExpiry,proto3" json:"keep_expiry,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *PutOperation) Reset() {
 	*x = PutOperation{}
-	mi := &file_kvraft_v1_kv_proto_msgTypes[19]
+	mi := &file_kvraft_v1_kv_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1563,7 +1874,7 @@ func (x *PutOperation) String() string {
 func (*PutOperation) ProtoMessage() {}
 
 func (x *PutOperation) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_kv_proto_msgTypes[19]
+	mi := &file_kvraft_v1_kv_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1576,7 +1887,7 @@ func (x *PutOperation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PutOperation.ProtoReflect.Descriptor instead.
 func (*PutOperation) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_kv_proto_rawDescGZIP(), []int{19}
+	return file_kvraft_v1_kv_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *PutOperation) GetKey() []byte {
@@ -1600,6 +1911,20 @@ func (x *PutOperation) GetLeaseId() uint64 {
 	return 0
 }
 
+func (x *PutOperation) GetTtl() *durationpb.Duration {
+	if x != nil {
+		return x.Ttl
+	}
+	return nil
+}
+
+func (x *PutOperation) GetKeepExpiry() bool {
+	if x != nil {
+		return x.KeepExpiry
+	}
+	return false
+}
+
 // A delete inside BatchWrite.
 type DeleteOperation struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -1611,7 +1936,7 @@ type DeleteOperation struct {
 
 func (x *DeleteOperation) Reset() {
 	*x = DeleteOperation{}
-	mi := &file_kvraft_v1_kv_proto_msgTypes[20]
+	mi := &file_kvraft_v1_kv_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1623,7 +1948,7 @@ func (x *DeleteOperation) String() string {
 func (*DeleteOperation) ProtoMessage() {}
 
 func (x *DeleteOperation) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_kv_proto_msgTypes[20]
+	mi := &file_kvraft_v1_kv_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1636,7 +1961,7 @@ func (x *DeleteOperation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteOperation.ProtoReflect.Descriptor instead.
 func (*DeleteOperation) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_kv_proto_rawDescGZIP(), []int{20}
+	return file_kvraft_v1_kv_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *DeleteOperation) GetKey() []byte {
@@ -1659,7 +1984,7 @@ type BatchWriteRequest struct {
 
 func (x *BatchWriteRequest) Reset() {
 	*x = BatchWriteRequest{}
-	mi := &file_kvraft_v1_kv_proto_msgTypes[21]
+	mi := &file_kvraft_v1_kv_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1671,7 +1996,7 @@ func (x *BatchWriteRequest) String() string {
 func (*BatchWriteRequest) ProtoMessage() {}
 
 func (x *BatchWriteRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_kv_proto_msgTypes[21]
+	mi := &file_kvraft_v1_kv_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1684,7 +2009,7 @@ func (x *BatchWriteRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BatchWriteRequest.ProtoReflect.Descriptor instead.
 func (*BatchWriteRequest) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_kv_proto_rawDescGZIP(), []int{21}
+	return file_kvraft_v1_kv_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *BatchWriteRequest) GetOperations() []*WriteOperation {
@@ -1714,7 +2039,7 @@ type BatchWriteResponse struct {
 
 func (x *BatchWriteResponse) Reset() {
 	*x = BatchWriteResponse{}
-	mi := &file_kvraft_v1_kv_proto_msgTypes[22]
+	mi := &file_kvraft_v1_kv_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1726,7 +2051,7 @@ func (x *BatchWriteResponse) String() string {
 func (*BatchWriteResponse) ProtoMessage() {}
 
 func (x *BatchWriteResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_kv_proto_msgTypes[22]
+	mi := &file_kvraft_v1_kv_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1739,7 +2064,7 @@ func (x *BatchWriteResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BatchWriteResponse.ProtoReflect.Descriptor instead.
 func (*BatchWriteResponse) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_kv_proto_rawDescGZIP(), []int{22}
+	return file_kvraft_v1_kv_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *BatchWriteResponse) GetHeader() *ResponseHeader {
@@ -1785,7 +2110,7 @@ type TxnRequest struct {
 
 func (x *TxnRequest) Reset() {
 	*x = TxnRequest{}
-	mi := &file_kvraft_v1_kv_proto_msgTypes[23]
+	mi := &file_kvraft_v1_kv_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1797,7 +2122,7 @@ func (x *TxnRequest) String() string {
 func (*TxnRequest) ProtoMessage() {}
 
 func (x *TxnRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_kv_proto_msgTypes[23]
+	mi := &file_kvraft_v1_kv_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1810,7 +2135,7 @@ func (x *TxnRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TxnRequest.ProtoReflect.Descriptor instead.
 func (*TxnRequest) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_kv_proto_rawDescGZIP(), []int{23}
+	return file_kvraft_v1_kv_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *TxnRequest) GetCompares() []*Compare {
@@ -1871,7 +2196,7 @@ type Compare struct {
 
 func (x *Compare) Reset() {
 	*x = Compare{}
-	mi := &file_kvraft_v1_kv_proto_msgTypes[24]
+	mi := &file_kvraft_v1_kv_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1883,7 +2208,7 @@ func (x *Compare) String() string {
 func (*Compare) ProtoMessage() {}
 
 func (x *Compare) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_kv_proto_msgTypes[24]
+	mi := &file_kvraft_v1_kv_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1896,7 +2221,7 @@ func (x *Compare) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Compare.ProtoReflect.Descriptor instead.
 func (*Compare) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_kv_proto_rawDescGZIP(), []int{24}
+	return file_kvraft_v1_kv_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *Compare) GetTarget() isCompare_Target {
@@ -2078,7 +2403,7 @@ type TxnOperation struct {
 
 func (x *TxnOperation) Reset() {
 	*x = TxnOperation{}
-	mi := &file_kvraft_v1_kv_proto_msgTypes[25]
+	mi := &file_kvraft_v1_kv_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2090,7 +2415,7 @@ func (x *TxnOperation) String() string {
 func (*TxnOperation) ProtoMessage() {}
 
 func (x *TxnOperation) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_kv_proto_msgTypes[25]
+	mi := &file_kvraft_v1_kv_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2103,7 +2428,7 @@ func (x *TxnOperation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TxnOperation.ProtoReflect.Descriptor instead.
 func (*TxnOperation) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_kv_proto_rawDescGZIP(), []int{25}
+	return file_kvraft_v1_kv_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *TxnOperation) GetOperation() isTxnOperation_Operation {
@@ -2229,7 +2554,7 @@ type TxnResponse struct {
 
 func (x *TxnResponse) Reset() {
 	*x = TxnResponse{}
-	mi := &file_kvraft_v1_kv_proto_msgTypes[26]
+	mi := &file_kvraft_v1_kv_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2241,7 +2566,7 @@ func (x *TxnResponse) String() string {
 func (*TxnResponse) ProtoMessage() {}
 
 func (x *TxnResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_kv_proto_msgTypes[26]
+	mi := &file_kvraft_v1_kv_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2254,7 +2579,7 @@ func (x *TxnResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TxnResponse.ProtoReflect.Descriptor instead.
 func (*TxnResponse) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_kv_proto_rawDescGZIP(), []int{26}
+	return file_kvraft_v1_kv_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *TxnResponse) GetHeader() *ResponseHeader {
@@ -2298,7 +2623,7 @@ type TxnResult struct {
 
 func (x *TxnResult) Reset() {
 	*x = TxnResult{}
-	mi := &file_kvraft_v1_kv_proto_msgTypes[27]
+	mi := &file_kvraft_v1_kv_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2310,7 +2635,7 @@ func (x *TxnResult) String() string {
 func (*TxnResult) ProtoMessage() {}
 
 func (x *TxnResult) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_kv_proto_msgTypes[27]
+	mi := &file_kvraft_v1_kv_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2323,7 +2648,7 @@ func (x *TxnResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TxnResult.ProtoReflect.Descriptor instead.
 func (*TxnResult) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_kv_proto_rawDescGZIP(), []int{27}
+	return file_kvraft_v1_kv_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *TxnResult) GetResult() isTxnResult_Result {
@@ -2451,7 +2776,7 @@ type WatchRequest struct {
 
 func (x *WatchRequest) Reset() {
 	*x = WatchRequest{}
-	mi := &file_kvraft_v1_kv_proto_msgTypes[28]
+	mi := &file_kvraft_v1_kv_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2463,7 +2788,7 @@ func (x *WatchRequest) String() string {
 func (*WatchRequest) ProtoMessage() {}
 
 func (x *WatchRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_kv_proto_msgTypes[28]
+	mi := &file_kvraft_v1_kv_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2476,7 +2801,7 @@ func (x *WatchRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WatchRequest.ProtoReflect.Descriptor instead.
 func (*WatchRequest) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_kv_proto_rawDescGZIP(), []int{28}
+	return file_kvraft_v1_kv_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *WatchRequest) GetRequest() isWatchRequest_Request {
@@ -2561,7 +2886,7 @@ type WatchCreate struct {
 
 func (x *WatchCreate) Reset() {
 	*x = WatchCreate{}
-	mi := &file_kvraft_v1_kv_proto_msgTypes[29]
+	mi := &file_kvraft_v1_kv_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2573,7 +2898,7 @@ func (x *WatchCreate) String() string {
 func (*WatchCreate) ProtoMessage() {}
 
 func (x *WatchCreate) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_kv_proto_msgTypes[29]
+	mi := &file_kvraft_v1_kv_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2586,7 +2911,7 @@ func (x *WatchCreate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WatchCreate.ProtoReflect.Descriptor instead.
 func (*WatchCreate) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_kv_proto_rawDescGZIP(), []int{29}
+	return file_kvraft_v1_kv_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *WatchCreate) GetWatchId() uint64 {
@@ -2643,7 +2968,7 @@ type WatchCancel struct {
 
 func (x *WatchCancel) Reset() {
 	*x = WatchCancel{}
-	mi := &file_kvraft_v1_kv_proto_msgTypes[30]
+	mi := &file_kvraft_v1_kv_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2655,7 +2980,7 @@ func (x *WatchCancel) String() string {
 func (*WatchCancel) ProtoMessage() {}
 
 func (x *WatchCancel) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_kv_proto_msgTypes[30]
+	mi := &file_kvraft_v1_kv_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2668,7 +2993,7 @@ func (x *WatchCancel) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WatchCancel.ProtoReflect.Descriptor instead.
 func (*WatchCancel) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_kv_proto_rawDescGZIP(), []int{30}
+	return file_kvraft_v1_kv_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *WatchCancel) GetWatchId() uint64 {
@@ -2687,7 +3012,7 @@ type WatchProgress struct {
 
 func (x *WatchProgress) Reset() {
 	*x = WatchProgress{}
-	mi := &file_kvraft_v1_kv_proto_msgTypes[31]
+	mi := &file_kvraft_v1_kv_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2699,7 +3024,7 @@ func (x *WatchProgress) String() string {
 func (*WatchProgress) ProtoMessage() {}
 
 func (x *WatchProgress) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_kv_proto_msgTypes[31]
+	mi := &file_kvraft_v1_kv_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2712,7 +3037,7 @@ func (x *WatchProgress) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WatchProgress.ProtoReflect.Descriptor instead.
 func (*WatchProgress) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_kv_proto_rawDescGZIP(), []int{31}
+	return file_kvraft_v1_kv_proto_rawDescGZIP(), []int{35}
 }
 
 // One change of one key.
@@ -2731,7 +3056,7 @@ type Event struct {
 
 func (x *Event) Reset() {
 	*x = Event{}
-	mi := &file_kvraft_v1_kv_proto_msgTypes[32]
+	mi := &file_kvraft_v1_kv_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2743,7 +3068,7 @@ func (x *Event) String() string {
 func (*Event) ProtoMessage() {}
 
 func (x *Event) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_kv_proto_msgTypes[32]
+	mi := &file_kvraft_v1_kv_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2756,7 +3081,7 @@ func (x *Event) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Event.ProtoReflect.Descriptor instead.
 func (*Event) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_kv_proto_rawDescGZIP(), []int{32}
+	return file_kvraft_v1_kv_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *Event) GetKind() EventKind {
@@ -2804,7 +3129,7 @@ type WatchResponse struct {
 
 func (x *WatchResponse) Reset() {
 	*x = WatchResponse{}
-	mi := &file_kvraft_v1_kv_proto_msgTypes[33]
+	mi := &file_kvraft_v1_kv_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2816,7 +3141,7 @@ func (x *WatchResponse) String() string {
 func (*WatchResponse) ProtoMessage() {}
 
 func (x *WatchResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_kv_proto_msgTypes[33]
+	mi := &file_kvraft_v1_kv_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2829,7 +3154,7 @@ func (x *WatchResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WatchResponse.ProtoReflect.Descriptor instead.
 func (*WatchResponse) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_kv_proto_rawDescGZIP(), []int{33}
+	return file_kvraft_v1_kv_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *WatchResponse) GetHeader() *ResponseHeader {
@@ -2894,7 +3219,7 @@ type WatchCanceled struct {
 
 func (x *WatchCanceled) Reset() {
 	*x = WatchCanceled{}
-	mi := &file_kvraft_v1_kv_proto_msgTypes[34]
+	mi := &file_kvraft_v1_kv_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2906,7 +3231,7 @@ func (x *WatchCanceled) String() string {
 func (*WatchCanceled) ProtoMessage() {}
 
 func (x *WatchCanceled) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_kv_proto_msgTypes[34]
+	mi := &file_kvraft_v1_kv_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2919,7 +3244,7 @@ func (x *WatchCanceled) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WatchCanceled.ProtoReflect.Descriptor instead.
 func (*WatchCanceled) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_kv_proto_rawDescGZIP(), []int{34}
+	return file_kvraft_v1_kv_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *WatchCanceled) GetReason() string {
@@ -2954,14 +3279,16 @@ var File_kvraft_v1_kv_proto protoreflect.FileDescriptor
 
 const file_kvraft_v1_kv_proto_rawDesc = "" +
 	"\n" +
-	"\x12kvraft/v1/kv.proto\x12\tkvraft.v1\x1a\x16kvraft/v1/common.proto\x1a\x19kvraft/v1/operation.proto\"\xb3\x01\n" +
+	"\x12kvraft/v1/kv.proto\x12\tkvraft.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x16kvraft/v1/common.proto\x1a\x19kvraft/v1/operation.proto\"\xf6\x01\n" +
 	"\bKeyValue\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\fR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\fR\x05value\x12'\n" +
 	"\x0fcreate_revision\x18\x03 \x01(\x04R\x0ecreateRevision\x12!\n" +
 	"\fmod_revision\x18\x04 \x01(\x04R\vmodRevision\x12\x18\n" +
 	"\aversion\x18\x05 \x01(\x04R\aversion\x12\x19\n" +
-	"\blease_id\x18\x06 \x01(\x04R\aleaseId\"\xad\x01\n" +
+	"\blease_id\x18\x06 \x01(\x04R\aleaseId\x12A\n" +
+	"\vexpire_time\x18\a \x01(\v2\x1a.google.protobuf.TimestampB\x04л\x18\tR\n" +
+	"expireTime\"\x87\x02\n" +
 	"\n" +
 	"PutRequest\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\fR\x03key\x12\x14\n" +
@@ -2969,7 +3296,10 @@ const file_kvraft_v1_kv_proto_rawDesc = "" +
 	"\x0freturn_previous\x18\x03 \x01(\bR\x0ereturnPrevious\x12\x19\n" +
 	"\blease_id\x18\x04 \x01(\x04R\aleaseId\x123\n" +
 	"\n" +
-	"request_id\x18\x05 \x01(\v2\x14.kvraft.v1.RequestIdR\trequestId\"q\n" +
+	"request_id\x18\x05 \x01(\v2\x14.kvraft.v1.RequestIdR\trequestId\x121\n" +
+	"\x03ttl\x18\x06 \x01(\v2\x19.google.protobuf.DurationB\x04л\x18\tR\x03ttl\x12%\n" +
+	"\vkeep_expiry\x18\a \x01(\bB\x04л\x18\tR\n" +
+	"keepExpiry\"q\n" +
 	"\vPutResponse\x121\n" +
 	"\x06header\x18\x01 \x01(\v2\x19.kvraft.v1.ResponseHeaderR\x06header\x12/\n" +
 	"\bprevious\x18\x02 \x01(\v2\x13.kvraft.v1.KeyValueR\bprevious\"{\n" +
@@ -3036,7 +3366,7 @@ const file_kvraft_v1_kv_proto_rawDesc = "" +
 	"\x13StreamRangeResponse\x121\n" +
 	"\x06header\x18\x01 \x01(\v2\x19.kvraft.v1.ResponseHeaderR\x06header\x12%\n" +
 	"\x03kvs\x18\x02 \x03(\v2\x13.kvraft.v1.KeyValueR\x03kvs\x12)\n" +
-	"\x10compact_revision\x18\x03 \x01(\x04R\x0fcompactRevision\"\xe1\x01\n" +
+	"\x10compact_revision\x18\x03 \x01(\x04R\x0fcompactRevision\"\xbb\x02\n" +
 	"\x14CompareAndSetRequest\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\fR\x03key\x12+\n" +
 	"\x11expected_revision\x18\x02 \x01(\x04R\x10expectedRevision\x12\x16\n" +
@@ -3044,22 +3374,48 @@ const file_kvraft_v1_kv_proto_rawDesc = "" +
 	"\x06delete\x18\x04 \x01(\bH\x00R\x06delete\x12\x19\n" +
 	"\blease_id\x18\x05 \x01(\x04R\aleaseId\x123\n" +
 	"\n" +
-	"request_id\x18\x06 \x01(\v2\x14.kvraft.v1.RequestIdR\trequestIdB\b\n" +
+	"request_id\x18\x06 \x01(\v2\x14.kvraft.v1.RequestIdR\trequestId\x121\n" +
+	"\x03ttl\x18\a \x01(\v2\x19.google.protobuf.DurationB\x04л\x18\tR\x03ttl\x12%\n" +
+	"\vkeep_expiry\x18\b \x01(\bB\x04л\x18\tR\n" +
+	"keepExpiryB\b\n" +
 	"\x06update\"\x97\x01\n" +
 	"\x15CompareAndSetResponse\x121\n" +
 	"\x06header\x18\x01 \x01(\v2\x19.kvraft.v1.ResponseHeaderR\x06header\x12\x1c\n" +
 	"\tsucceeded\x18\x02 \x01(\bR\tsucceeded\x12-\n" +
-	"\acurrent\x18\x03 \x01(\v2\x13.kvraft.v1.KeyValueR\acurrent\"\x9e\x01\n" +
+	"\acurrent\x18\x03 \x01(\v2\x13.kvraft.v1.KeyValueR\acurrent\"\x82\x01\n" +
+	"\fTouchRequest\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\fR\x03key\x12+\n" +
+	"\x03ttl\x18\x02 \x01(\v2\x19.google.protobuf.DurationR\x03ttl\x123\n" +
+	"\n" +
+	"request_id\x18\x03 \x01(\v2\x14.kvraft.v1.RequestIdR\trequestId\"g\n" +
+	"\rTouchResponse\x121\n" +
+	"\x06header\x18\x01 \x01(\v2\x19.kvraft.v1.ResponseHeaderR\x06header\x12#\n" +
+	"\x02kv\x18\x02 \x01(\v2\x13.kvraft.v1.KeyValueR\x02kv\"\xab\x01\n" +
+	"\x10IncrementRequest\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\fR\x03key\x12\x19\n" +
+	"\x05delta\x18\x02 \x01(\x03H\x00R\x05delta\x88\x01\x01\x12+\n" +
+	"\x03ttl\x18\x03 \x01(\v2\x19.google.protobuf.DurationR\x03ttl\x123\n" +
+	"\n" +
+	"request_id\x18\x04 \x01(\v2\x14.kvraft.v1.RequestIdR\trequestIdB\b\n" +
+	"\x06_delta\"\x99\x01\n" +
+	"\x11IncrementResponse\x121\n" +
+	"\x06header\x18\x01 \x01(\v2\x19.kvraft.v1.ResponseHeaderR\x06header\x12\x14\n" +
+	"\x05value\x18\x02 \x01(\x03R\x05value\x12;\n" +
+	"\vexpire_time\x18\x03 \x01(\v2\x1a.google.protobuf.TimestampR\n" +
+	"expireTime\"\x9e\x01\n" +
 	"\x0eWriteOperation\x12:\n" +
 	"\x03put\x18\x01 \x01(\v2\x17.kvraft.v1.PutOperationB\r\xaa\xbb\x18\t\n" +
 	"\x03key\x18\x02 \x01H\x00R\x03put\x12C\n" +
 	"\x06delete\x18\x02 \x01(\v2\x1a.kvraft.v1.DeleteOperationB\r\xaa\xbb\x18\t\n" +
 	"\x03key\x18\x02 \x02H\x00R\x06deleteB\v\n" +
-	"\toperation\"Q\n" +
+	"\toperation\"\xab\x01\n" +
 	"\fPutOperation\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\fR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\fR\x05value\x12\x19\n" +
-	"\blease_id\x18\x03 \x01(\x04R\aleaseId\"#\n" +
+	"\blease_id\x18\x03 \x01(\x04R\aleaseId\x121\n" +
+	"\x03ttl\x18\x04 \x01(\v2\x19.google.protobuf.DurationB\x04л\x18\tR\x03ttl\x12%\n" +
+	"\vkeep_expiry\x18\x05 \x01(\bB\x04л\x18\tR\n" +
+	"keepExpiry\"#\n" +
 	"\x0fDeleteOperation\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\fR\x03key\"\x8a\x01\n" +
 	"\x11BatchWriteRequest\x12@\n" +
@@ -3153,7 +3509,7 @@ const file_kvraft_v1_kv_proto_rawDesc = "" +
 	"\tEventKind\x12\x1a\n" +
 	"\x16EVENT_KIND_UNSPECIFIED\x10\x00\x12\x12\n" +
 	"\x0eEVENT_KIND_PUT\x10\x01\x12\x15\n" +
-	"\x11EVENT_KIND_DELETE\x10\x022\x9d\a\n" +
+	"\x11EVENT_KIND_DELETE\x10\x022\xc3\b\n" +
 	"\tKvService\x12C\n" +
 	"\x03Put\x12\x15.kvraft.v1.PutRequest\x1a\x16.kvraft.v1.PutResponse\"\r\xaa\xbb\x18\t\n" +
 	"\x03key\x18\x02 \x01\x12D\n" +
@@ -3168,7 +3524,11 @@ const file_kvraft_v1_kv_proto_rawDesc = "" +
 	"\vStreamRange\x12\x1d.kvraft.v1.StreamRangeRequest\x1a\x1e.kvraft.v1.StreamRangeResponse\"\x10\xaa\xbb\x18\t\n" +
 	"\x05range\x18\x01\x90\x02\x010\x01\x12a\n" +
 	"\rCompareAndSet\x12\x1f.kvraft.v1.CompareAndSetRequest\x1a .kvraft.v1.CompareAndSetResponse\"\r\xaa\xbb\x18\t\n" +
-	"\x03key\x18\x02 \x01\x12O\n" +
+	"\x03key\x18\x02 \x01\x12K\n" +
+	"\x05Touch\x12\x17.kvraft.v1.TouchRequest\x1a\x18.kvraft.v1.TouchResponse\"\x0f\xaa\xbb\x18\v\n" +
+	"\x03key\x18\x02 \x03(\t\x12W\n" +
+	"\tIncrement\x12\x1b.kvraft.v1.IncrementRequest\x1a\x1c.kvraft.v1.IncrementResponse\"\x0f\xaa\xbb\x18\v\n" +
+	"\x03key\x18\x02 \x01(\t\x12O\n" +
 	"\n" +
 	"BatchWrite\x12\x1c.kvraft.v1.BatchWriteRequest\x1a\x1d.kvraft.v1.BatchWriteResponse\"\x04\xaa\xbb\x18\x00\x12:\n" +
 	"\x03Txn\x12\x15.kvraft.v1.TxnRequest\x1a\x16.kvraft.v1.TxnResponse\"\x04\xaa\xbb\x18\x00\x12o\n" +
@@ -3190,7 +3550,7 @@ func file_kvraft_v1_kv_proto_rawDescGZIP() []byte {
 }
 
 var file_kvraft_v1_kv_proto_enumTypes = make([]protoimpl.EnumInfo, 2)
-var file_kvraft_v1_kv_proto_msgTypes = make([]protoimpl.MessageInfo, 35)
+var file_kvraft_v1_kv_proto_msgTypes = make([]protoimpl.MessageInfo, 39)
 var file_kvraft_v1_kv_proto_goTypes = []any{
 	(EventKind)(0),                   // 0: kvraft.v1.EventKind
 	(Compare_Relation)(0),            // 1: kvraft.v1.Compare.Relation
@@ -3212,117 +3572,139 @@ var file_kvraft_v1_kv_proto_goTypes = []any{
 	(*StreamRangeResponse)(nil),      // 17: kvraft.v1.StreamRangeResponse
 	(*CompareAndSetRequest)(nil),     // 18: kvraft.v1.CompareAndSetRequest
 	(*CompareAndSetResponse)(nil),    // 19: kvraft.v1.CompareAndSetResponse
-	(*WriteOperation)(nil),           // 20: kvraft.v1.WriteOperation
-	(*PutOperation)(nil),             // 21: kvraft.v1.PutOperation
-	(*DeleteOperation)(nil),          // 22: kvraft.v1.DeleteOperation
-	(*BatchWriteRequest)(nil),        // 23: kvraft.v1.BatchWriteRequest
-	(*BatchWriteResponse)(nil),       // 24: kvraft.v1.BatchWriteResponse
-	(*TxnRequest)(nil),               // 25: kvraft.v1.TxnRequest
-	(*Compare)(nil),                  // 26: kvraft.v1.Compare
-	(*TxnOperation)(nil),             // 27: kvraft.v1.TxnOperation
-	(*TxnResponse)(nil),              // 28: kvraft.v1.TxnResponse
-	(*TxnResult)(nil),                // 29: kvraft.v1.TxnResult
-	(*WatchRequest)(nil),             // 30: kvraft.v1.WatchRequest
-	(*WatchCreate)(nil),              // 31: kvraft.v1.WatchCreate
-	(*WatchCancel)(nil),              // 32: kvraft.v1.WatchCancel
-	(*WatchProgress)(nil),            // 33: kvraft.v1.WatchProgress
-	(*Event)(nil),                    // 34: kvraft.v1.Event
-	(*WatchResponse)(nil),            // 35: kvraft.v1.WatchResponse
-	(*WatchCanceled)(nil),            // 36: kvraft.v1.WatchCanceled
-	(*RequestId)(nil),                // 37: kvraft.v1.RequestId
-	(*ResponseHeader)(nil),           // 38: kvraft.v1.ResponseHeader
-	(Consistency)(0),                 // 39: kvraft.v1.Consistency
+	(*TouchRequest)(nil),             // 20: kvraft.v1.TouchRequest
+	(*TouchResponse)(nil),            // 21: kvraft.v1.TouchResponse
+	(*IncrementRequest)(nil),         // 22: kvraft.v1.IncrementRequest
+	(*IncrementResponse)(nil),        // 23: kvraft.v1.IncrementResponse
+	(*WriteOperation)(nil),           // 24: kvraft.v1.WriteOperation
+	(*PutOperation)(nil),             // 25: kvraft.v1.PutOperation
+	(*DeleteOperation)(nil),          // 26: kvraft.v1.DeleteOperation
+	(*BatchWriteRequest)(nil),        // 27: kvraft.v1.BatchWriteRequest
+	(*BatchWriteResponse)(nil),       // 28: kvraft.v1.BatchWriteResponse
+	(*TxnRequest)(nil),               // 29: kvraft.v1.TxnRequest
+	(*Compare)(nil),                  // 30: kvraft.v1.Compare
+	(*TxnOperation)(nil),             // 31: kvraft.v1.TxnOperation
+	(*TxnResponse)(nil),              // 32: kvraft.v1.TxnResponse
+	(*TxnResult)(nil),                // 33: kvraft.v1.TxnResult
+	(*WatchRequest)(nil),             // 34: kvraft.v1.WatchRequest
+	(*WatchCreate)(nil),              // 35: kvraft.v1.WatchCreate
+	(*WatchCancel)(nil),              // 36: kvraft.v1.WatchCancel
+	(*WatchProgress)(nil),            // 37: kvraft.v1.WatchProgress
+	(*Event)(nil),                    // 38: kvraft.v1.Event
+	(*WatchResponse)(nil),            // 39: kvraft.v1.WatchResponse
+	(*WatchCanceled)(nil),            // 40: kvraft.v1.WatchCanceled
+	(*timestamppb.Timestamp)(nil),    // 41: google.protobuf.Timestamp
+	(*RequestId)(nil),                // 42: kvraft.v1.RequestId
+	(*durationpb.Duration)(nil),      // 43: google.protobuf.Duration
+	(*ResponseHeader)(nil),           // 44: kvraft.v1.ResponseHeader
+	(Consistency)(0),                 // 45: kvraft.v1.Consistency
 }
 var file_kvraft_v1_kv_proto_depIdxs = []int32{
-	37, // 0: kvraft.v1.PutRequest.request_id:type_name -> kvraft.v1.RequestId
-	38, // 1: kvraft.v1.PutResponse.header:type_name -> kvraft.v1.ResponseHeader
-	2,  // 2: kvraft.v1.PutResponse.previous:type_name -> kvraft.v1.KeyValue
-	39, // 3: kvraft.v1.GetRequest.consistency:type_name -> kvraft.v1.Consistency
-	38, // 4: kvraft.v1.GetResponse.header:type_name -> kvraft.v1.ResponseHeader
-	2,  // 5: kvraft.v1.GetResponse.kv:type_name -> kvraft.v1.KeyValue
-	37, // 6: kvraft.v1.DeleteRequest.request_id:type_name -> kvraft.v1.RequestId
-	38, // 7: kvraft.v1.DeleteResponse.header:type_name -> kvraft.v1.ResponseHeader
-	2,  // 8: kvraft.v1.DeleteResponse.previous:type_name -> kvraft.v1.KeyValue
-	9,  // 9: kvraft.v1.DeleteRangeRequest.range:type_name -> kvraft.v1.KeyRange
-	37, // 10: kvraft.v1.DeleteRangeRequest.request_id:type_name -> kvraft.v1.RequestId
-	38, // 11: kvraft.v1.DeleteRangeResponse.header:type_name -> kvraft.v1.ResponseHeader
-	9,  // 12: kvraft.v1.CompactRevisionsRequest.range:type_name -> kvraft.v1.KeyRange
-	37, // 13: kvraft.v1.CompactRevisionsRequest.request_id:type_name -> kvraft.v1.RequestId
-	38, // 14: kvraft.v1.CompactRevisionsResponse.header:type_name -> kvraft.v1.ResponseHeader
-	9,  // 15: kvraft.v1.RangeRequest.range:type_name -> kvraft.v1.KeyRange
-	39, // 16: kvraft.v1.RangeRequest.consistency:type_name -> kvraft.v1.Consistency
-	38, // 17: kvraft.v1.RangeResponse.header:type_name -> kvraft.v1.ResponseHeader
-	2,  // 18: kvraft.v1.RangeResponse.kvs:type_name -> kvraft.v1.KeyValue
-	9,  // 19: kvraft.v1.StreamRangeRequest.range:type_name -> kvraft.v1.KeyRange
-	39, // 20: kvraft.v1.StreamRangeRequest.consistency:type_name -> kvraft.v1.Consistency
-	38, // 21: kvraft.v1.StreamRangeResponse.header:type_name -> kvraft.v1.ResponseHeader
-	2,  // 22: kvraft.v1.StreamRangeResponse.kvs:type_name -> kvraft.v1.KeyValue
-	37, // 23: kvraft.v1.CompareAndSetRequest.request_id:type_name -> kvraft.v1.RequestId
-	38, // 24: kvraft.v1.CompareAndSetResponse.header:type_name -> kvraft.v1.ResponseHeader
-	2,  // 25: kvraft.v1.CompareAndSetResponse.current:type_name -> kvraft.v1.KeyValue
-	21, // 26: kvraft.v1.WriteOperation.put:type_name -> kvraft.v1.PutOperation
-	22, // 27: kvraft.v1.WriteOperation.delete:type_name -> kvraft.v1.DeleteOperation
-	20, // 28: kvraft.v1.BatchWriteRequest.operations:type_name -> kvraft.v1.WriteOperation
-	37, // 29: kvraft.v1.BatchWriteRequest.request_id:type_name -> kvraft.v1.RequestId
-	38, // 30: kvraft.v1.BatchWriteResponse.header:type_name -> kvraft.v1.ResponseHeader
-	26, // 31: kvraft.v1.TxnRequest.compares:type_name -> kvraft.v1.Compare
-	27, // 32: kvraft.v1.TxnRequest.success:type_name -> kvraft.v1.TxnOperation
-	27, // 33: kvraft.v1.TxnRequest.failure:type_name -> kvraft.v1.TxnOperation
-	37, // 34: kvraft.v1.TxnRequest.request_id:type_name -> kvraft.v1.RequestId
-	9,  // 35: kvraft.v1.Compare.range:type_name -> kvraft.v1.KeyRange
-	1,  // 36: kvraft.v1.Compare.relation:type_name -> kvraft.v1.Compare.Relation
-	3,  // 37: kvraft.v1.TxnOperation.put:type_name -> kvraft.v1.PutRequest
-	7,  // 38: kvraft.v1.TxnOperation.delete:type_name -> kvraft.v1.DeleteRequest
-	10, // 39: kvraft.v1.TxnOperation.delete_range:type_name -> kvraft.v1.DeleteRangeRequest
-	5,  // 40: kvraft.v1.TxnOperation.get:type_name -> kvraft.v1.GetRequest
-	14, // 41: kvraft.v1.TxnOperation.range:type_name -> kvraft.v1.RangeRequest
-	25, // 42: kvraft.v1.TxnOperation.txn:type_name -> kvraft.v1.TxnRequest
-	38, // 43: kvraft.v1.TxnResponse.header:type_name -> kvraft.v1.ResponseHeader
-	29, // 44: kvraft.v1.TxnResponse.results:type_name -> kvraft.v1.TxnResult
-	4,  // 45: kvraft.v1.TxnResult.put:type_name -> kvraft.v1.PutResponse
-	8,  // 46: kvraft.v1.TxnResult.delete:type_name -> kvraft.v1.DeleteResponse
-	11, // 47: kvraft.v1.TxnResult.delete_range:type_name -> kvraft.v1.DeleteRangeResponse
-	6,  // 48: kvraft.v1.TxnResult.get:type_name -> kvraft.v1.GetResponse
-	15, // 49: kvraft.v1.TxnResult.range:type_name -> kvraft.v1.RangeResponse
-	28, // 50: kvraft.v1.TxnResult.txn:type_name -> kvraft.v1.TxnResponse
-	31, // 51: kvraft.v1.WatchRequest.create:type_name -> kvraft.v1.WatchCreate
-	32, // 52: kvraft.v1.WatchRequest.cancel:type_name -> kvraft.v1.WatchCancel
-	33, // 53: kvraft.v1.WatchRequest.progress:type_name -> kvraft.v1.WatchProgress
-	9,  // 54: kvraft.v1.WatchCreate.range:type_name -> kvraft.v1.KeyRange
-	0,  // 55: kvraft.v1.WatchCreate.exclude:type_name -> kvraft.v1.EventKind
-	0,  // 56: kvraft.v1.Event.kind:type_name -> kvraft.v1.EventKind
-	2,  // 57: kvraft.v1.Event.kv:type_name -> kvraft.v1.KeyValue
-	2,  // 58: kvraft.v1.Event.previous:type_name -> kvraft.v1.KeyValue
-	38, // 59: kvraft.v1.WatchResponse.header:type_name -> kvraft.v1.ResponseHeader
-	36, // 60: kvraft.v1.WatchResponse.canceled:type_name -> kvraft.v1.WatchCanceled
-	34, // 61: kvraft.v1.WatchResponse.events:type_name -> kvraft.v1.Event
-	3,  // 62: kvraft.v1.KvService.Put:input_type -> kvraft.v1.PutRequest
-	5,  // 63: kvraft.v1.KvService.Get:input_type -> kvraft.v1.GetRequest
-	7,  // 64: kvraft.v1.KvService.Delete:input_type -> kvraft.v1.DeleteRequest
-	10, // 65: kvraft.v1.KvService.DeleteRange:input_type -> kvraft.v1.DeleteRangeRequest
-	14, // 66: kvraft.v1.KvService.Range:input_type -> kvraft.v1.RangeRequest
-	16, // 67: kvraft.v1.KvService.StreamRange:input_type -> kvraft.v1.StreamRangeRequest
-	18, // 68: kvraft.v1.KvService.CompareAndSet:input_type -> kvraft.v1.CompareAndSetRequest
-	23, // 69: kvraft.v1.KvService.BatchWrite:input_type -> kvraft.v1.BatchWriteRequest
-	25, // 70: kvraft.v1.KvService.Txn:input_type -> kvraft.v1.TxnRequest
-	12, // 71: kvraft.v1.KvService.CompactRevisions:input_type -> kvraft.v1.CompactRevisionsRequest
-	30, // 72: kvraft.v1.KvService.Watch:input_type -> kvraft.v1.WatchRequest
-	4,  // 73: kvraft.v1.KvService.Put:output_type -> kvraft.v1.PutResponse
-	6,  // 74: kvraft.v1.KvService.Get:output_type -> kvraft.v1.GetResponse
-	8,  // 75: kvraft.v1.KvService.Delete:output_type -> kvraft.v1.DeleteResponse
-	11, // 76: kvraft.v1.KvService.DeleteRange:output_type -> kvraft.v1.DeleteRangeResponse
-	15, // 77: kvraft.v1.KvService.Range:output_type -> kvraft.v1.RangeResponse
-	17, // 78: kvraft.v1.KvService.StreamRange:output_type -> kvraft.v1.StreamRangeResponse
-	19, // 79: kvraft.v1.KvService.CompareAndSet:output_type -> kvraft.v1.CompareAndSetResponse
-	24, // 80: kvraft.v1.KvService.BatchWrite:output_type -> kvraft.v1.BatchWriteResponse
-	28, // 81: kvraft.v1.KvService.Txn:output_type -> kvraft.v1.TxnResponse
-	13, // 82: kvraft.v1.KvService.CompactRevisions:output_type -> kvraft.v1.CompactRevisionsResponse
-	35, // 83: kvraft.v1.KvService.Watch:output_type -> kvraft.v1.WatchResponse
-	73, // [73:84] is the sub-list for method output_type
-	62, // [62:73] is the sub-list for method input_type
-	62, // [62:62] is the sub-list for extension type_name
-	62, // [62:62] is the sub-list for extension extendee
-	0,  // [0:62] is the sub-list for field type_name
+	41, // 0: kvraft.v1.KeyValue.expire_time:type_name -> google.protobuf.Timestamp
+	42, // 1: kvraft.v1.PutRequest.request_id:type_name -> kvraft.v1.RequestId
+	43, // 2: kvraft.v1.PutRequest.ttl:type_name -> google.protobuf.Duration
+	44, // 3: kvraft.v1.PutResponse.header:type_name -> kvraft.v1.ResponseHeader
+	2,  // 4: kvraft.v1.PutResponse.previous:type_name -> kvraft.v1.KeyValue
+	45, // 5: kvraft.v1.GetRequest.consistency:type_name -> kvraft.v1.Consistency
+	44, // 6: kvraft.v1.GetResponse.header:type_name -> kvraft.v1.ResponseHeader
+	2,  // 7: kvraft.v1.GetResponse.kv:type_name -> kvraft.v1.KeyValue
+	42, // 8: kvraft.v1.DeleteRequest.request_id:type_name -> kvraft.v1.RequestId
+	44, // 9: kvraft.v1.DeleteResponse.header:type_name -> kvraft.v1.ResponseHeader
+	2,  // 10: kvraft.v1.DeleteResponse.previous:type_name -> kvraft.v1.KeyValue
+	9,  // 11: kvraft.v1.DeleteRangeRequest.range:type_name -> kvraft.v1.KeyRange
+	42, // 12: kvraft.v1.DeleteRangeRequest.request_id:type_name -> kvraft.v1.RequestId
+	44, // 13: kvraft.v1.DeleteRangeResponse.header:type_name -> kvraft.v1.ResponseHeader
+	9,  // 14: kvraft.v1.CompactRevisionsRequest.range:type_name -> kvraft.v1.KeyRange
+	42, // 15: kvraft.v1.CompactRevisionsRequest.request_id:type_name -> kvraft.v1.RequestId
+	44, // 16: kvraft.v1.CompactRevisionsResponse.header:type_name -> kvraft.v1.ResponseHeader
+	9,  // 17: kvraft.v1.RangeRequest.range:type_name -> kvraft.v1.KeyRange
+	45, // 18: kvraft.v1.RangeRequest.consistency:type_name -> kvraft.v1.Consistency
+	44, // 19: kvraft.v1.RangeResponse.header:type_name -> kvraft.v1.ResponseHeader
+	2,  // 20: kvraft.v1.RangeResponse.kvs:type_name -> kvraft.v1.KeyValue
+	9,  // 21: kvraft.v1.StreamRangeRequest.range:type_name -> kvraft.v1.KeyRange
+	45, // 22: kvraft.v1.StreamRangeRequest.consistency:type_name -> kvraft.v1.Consistency
+	44, // 23: kvraft.v1.StreamRangeResponse.header:type_name -> kvraft.v1.ResponseHeader
+	2,  // 24: kvraft.v1.StreamRangeResponse.kvs:type_name -> kvraft.v1.KeyValue
+	42, // 25: kvraft.v1.CompareAndSetRequest.request_id:type_name -> kvraft.v1.RequestId
+	43, // 26: kvraft.v1.CompareAndSetRequest.ttl:type_name -> google.protobuf.Duration
+	44, // 27: kvraft.v1.CompareAndSetResponse.header:type_name -> kvraft.v1.ResponseHeader
+	2,  // 28: kvraft.v1.CompareAndSetResponse.current:type_name -> kvraft.v1.KeyValue
+	43, // 29: kvraft.v1.TouchRequest.ttl:type_name -> google.protobuf.Duration
+	42, // 30: kvraft.v1.TouchRequest.request_id:type_name -> kvraft.v1.RequestId
+	44, // 31: kvraft.v1.TouchResponse.header:type_name -> kvraft.v1.ResponseHeader
+	2,  // 32: kvraft.v1.TouchResponse.kv:type_name -> kvraft.v1.KeyValue
+	43, // 33: kvraft.v1.IncrementRequest.ttl:type_name -> google.protobuf.Duration
+	42, // 34: kvraft.v1.IncrementRequest.request_id:type_name -> kvraft.v1.RequestId
+	44, // 35: kvraft.v1.IncrementResponse.header:type_name -> kvraft.v1.ResponseHeader
+	41, // 36: kvraft.v1.IncrementResponse.expire_time:type_name -> google.protobuf.Timestamp
+	25, // 37: kvraft.v1.WriteOperation.put:type_name -> kvraft.v1.PutOperation
+	26, // 38: kvraft.v1.WriteOperation.delete:type_name -> kvraft.v1.DeleteOperation
+	43, // 39: kvraft.v1.PutOperation.ttl:type_name -> google.protobuf.Duration
+	24, // 40: kvraft.v1.BatchWriteRequest.operations:type_name -> kvraft.v1.WriteOperation
+	42, // 41: kvraft.v1.BatchWriteRequest.request_id:type_name -> kvraft.v1.RequestId
+	44, // 42: kvraft.v1.BatchWriteResponse.header:type_name -> kvraft.v1.ResponseHeader
+	30, // 43: kvraft.v1.TxnRequest.compares:type_name -> kvraft.v1.Compare
+	31, // 44: kvraft.v1.TxnRequest.success:type_name -> kvraft.v1.TxnOperation
+	31, // 45: kvraft.v1.TxnRequest.failure:type_name -> kvraft.v1.TxnOperation
+	42, // 46: kvraft.v1.TxnRequest.request_id:type_name -> kvraft.v1.RequestId
+	9,  // 47: kvraft.v1.Compare.range:type_name -> kvraft.v1.KeyRange
+	1,  // 48: kvraft.v1.Compare.relation:type_name -> kvraft.v1.Compare.Relation
+	3,  // 49: kvraft.v1.TxnOperation.put:type_name -> kvraft.v1.PutRequest
+	7,  // 50: kvraft.v1.TxnOperation.delete:type_name -> kvraft.v1.DeleteRequest
+	10, // 51: kvraft.v1.TxnOperation.delete_range:type_name -> kvraft.v1.DeleteRangeRequest
+	5,  // 52: kvraft.v1.TxnOperation.get:type_name -> kvraft.v1.GetRequest
+	14, // 53: kvraft.v1.TxnOperation.range:type_name -> kvraft.v1.RangeRequest
+	29, // 54: kvraft.v1.TxnOperation.txn:type_name -> kvraft.v1.TxnRequest
+	44, // 55: kvraft.v1.TxnResponse.header:type_name -> kvraft.v1.ResponseHeader
+	33, // 56: kvraft.v1.TxnResponse.results:type_name -> kvraft.v1.TxnResult
+	4,  // 57: kvraft.v1.TxnResult.put:type_name -> kvraft.v1.PutResponse
+	8,  // 58: kvraft.v1.TxnResult.delete:type_name -> kvraft.v1.DeleteResponse
+	11, // 59: kvraft.v1.TxnResult.delete_range:type_name -> kvraft.v1.DeleteRangeResponse
+	6,  // 60: kvraft.v1.TxnResult.get:type_name -> kvraft.v1.GetResponse
+	15, // 61: kvraft.v1.TxnResult.range:type_name -> kvraft.v1.RangeResponse
+	32, // 62: kvraft.v1.TxnResult.txn:type_name -> kvraft.v1.TxnResponse
+	35, // 63: kvraft.v1.WatchRequest.create:type_name -> kvraft.v1.WatchCreate
+	36, // 64: kvraft.v1.WatchRequest.cancel:type_name -> kvraft.v1.WatchCancel
+	37, // 65: kvraft.v1.WatchRequest.progress:type_name -> kvraft.v1.WatchProgress
+	9,  // 66: kvraft.v1.WatchCreate.range:type_name -> kvraft.v1.KeyRange
+	0,  // 67: kvraft.v1.WatchCreate.exclude:type_name -> kvraft.v1.EventKind
+	0,  // 68: kvraft.v1.Event.kind:type_name -> kvraft.v1.EventKind
+	2,  // 69: kvraft.v1.Event.kv:type_name -> kvraft.v1.KeyValue
+	2,  // 70: kvraft.v1.Event.previous:type_name -> kvraft.v1.KeyValue
+	44, // 71: kvraft.v1.WatchResponse.header:type_name -> kvraft.v1.ResponseHeader
+	40, // 72: kvraft.v1.WatchResponse.canceled:type_name -> kvraft.v1.WatchCanceled
+	38, // 73: kvraft.v1.WatchResponse.events:type_name -> kvraft.v1.Event
+	3,  // 74: kvraft.v1.KvService.Put:input_type -> kvraft.v1.PutRequest
+	5,  // 75: kvraft.v1.KvService.Get:input_type -> kvraft.v1.GetRequest
+	7,  // 76: kvraft.v1.KvService.Delete:input_type -> kvraft.v1.DeleteRequest
+	10, // 77: kvraft.v1.KvService.DeleteRange:input_type -> kvraft.v1.DeleteRangeRequest
+	14, // 78: kvraft.v1.KvService.Range:input_type -> kvraft.v1.RangeRequest
+	16, // 79: kvraft.v1.KvService.StreamRange:input_type -> kvraft.v1.StreamRangeRequest
+	18, // 80: kvraft.v1.KvService.CompareAndSet:input_type -> kvraft.v1.CompareAndSetRequest
+	20, // 81: kvraft.v1.KvService.Touch:input_type -> kvraft.v1.TouchRequest
+	22, // 82: kvraft.v1.KvService.Increment:input_type -> kvraft.v1.IncrementRequest
+	27, // 83: kvraft.v1.KvService.BatchWrite:input_type -> kvraft.v1.BatchWriteRequest
+	29, // 84: kvraft.v1.KvService.Txn:input_type -> kvraft.v1.TxnRequest
+	12, // 85: kvraft.v1.KvService.CompactRevisions:input_type -> kvraft.v1.CompactRevisionsRequest
+	34, // 86: kvraft.v1.KvService.Watch:input_type -> kvraft.v1.WatchRequest
+	4,  // 87: kvraft.v1.KvService.Put:output_type -> kvraft.v1.PutResponse
+	6,  // 88: kvraft.v1.KvService.Get:output_type -> kvraft.v1.GetResponse
+	8,  // 89: kvraft.v1.KvService.Delete:output_type -> kvraft.v1.DeleteResponse
+	11, // 90: kvraft.v1.KvService.DeleteRange:output_type -> kvraft.v1.DeleteRangeResponse
+	15, // 91: kvraft.v1.KvService.Range:output_type -> kvraft.v1.RangeResponse
+	17, // 92: kvraft.v1.KvService.StreamRange:output_type -> kvraft.v1.StreamRangeResponse
+	19, // 93: kvraft.v1.KvService.CompareAndSet:output_type -> kvraft.v1.CompareAndSetResponse
+	21, // 94: kvraft.v1.KvService.Touch:output_type -> kvraft.v1.TouchResponse
+	23, // 95: kvraft.v1.KvService.Increment:output_type -> kvraft.v1.IncrementResponse
+	28, // 96: kvraft.v1.KvService.BatchWrite:output_type -> kvraft.v1.BatchWriteResponse
+	32, // 97: kvraft.v1.KvService.Txn:output_type -> kvraft.v1.TxnResponse
+	13, // 98: kvraft.v1.KvService.CompactRevisions:output_type -> kvraft.v1.CompactRevisionsResponse
+	39, // 99: kvraft.v1.KvService.Watch:output_type -> kvraft.v1.WatchResponse
+	87, // [87:100] is the sub-list for method output_type
+	74, // [74:87] is the sub-list for method input_type
+	74, // [74:74] is the sub-list for extension type_name
+	74, // [74:74] is the sub-list for extension extendee
+	0,  // [0:74] is the sub-list for field type_name
 }
 
 func init() { file_kvraft_v1_kv_proto_init() }
@@ -3336,11 +3718,12 @@ func file_kvraft_v1_kv_proto_init() {
 		(*CompareAndSetRequest_Value)(nil),
 		(*CompareAndSetRequest_Delete)(nil),
 	}
-	file_kvraft_v1_kv_proto_msgTypes[18].OneofWrappers = []any{
+	file_kvraft_v1_kv_proto_msgTypes[20].OneofWrappers = []any{}
+	file_kvraft_v1_kv_proto_msgTypes[22].OneofWrappers = []any{
 		(*WriteOperation_Put)(nil),
 		(*WriteOperation_Delete)(nil),
 	}
-	file_kvraft_v1_kv_proto_msgTypes[24].OneofWrappers = []any{
+	file_kvraft_v1_kv_proto_msgTypes[28].OneofWrappers = []any{
 		(*Compare_Key)(nil),
 		(*Compare_Range)(nil),
 		(*Compare_Value)(nil),
@@ -3350,7 +3733,7 @@ func file_kvraft_v1_kv_proto_init() {
 		(*Compare_LeaseId)(nil),
 		(*Compare_Exists)(nil),
 	}
-	file_kvraft_v1_kv_proto_msgTypes[25].OneofWrappers = []any{
+	file_kvraft_v1_kv_proto_msgTypes[29].OneofWrappers = []any{
 		(*TxnOperation_Put)(nil),
 		(*TxnOperation_Delete)(nil),
 		(*TxnOperation_DeleteRange)(nil),
@@ -3358,7 +3741,7 @@ func file_kvraft_v1_kv_proto_init() {
 		(*TxnOperation_Range)(nil),
 		(*TxnOperation_Txn)(nil),
 	}
-	file_kvraft_v1_kv_proto_msgTypes[27].OneofWrappers = []any{
+	file_kvraft_v1_kv_proto_msgTypes[31].OneofWrappers = []any{
 		(*TxnResult_Put)(nil),
 		(*TxnResult_Delete)(nil),
 		(*TxnResult_DeleteRange)(nil),
@@ -3366,7 +3749,7 @@ func file_kvraft_v1_kv_proto_init() {
 		(*TxnResult_Range)(nil),
 		(*TxnResult_Txn)(nil),
 	}
-	file_kvraft_v1_kv_proto_msgTypes[28].OneofWrappers = []any{
+	file_kvraft_v1_kv_proto_msgTypes[32].OneofWrappers = []any{
 		(*WatchRequest_Create)(nil),
 		(*WatchRequest_Cancel)(nil),
 		(*WatchRequest_Progress)(nil),
@@ -3377,7 +3760,7 @@ func file_kvraft_v1_kv_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_kvraft_v1_kv_proto_rawDesc), len(file_kvraft_v1_kv_proto_rawDesc)),
 			NumEnums:      2,
-			NumMessages:   35,
+			NumMessages:   39,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -4,6 +4,9 @@
 // MiB. A write returns after a majority has fsynced it and the responding node has applied it. See
 // docs/reference/errors.md for error reasons.
 //
+// A write can set one of `lease_id`, `ttl` and `keep_expiry`. With none, the key is permanent. From
+// its deadline on, a key is missing for every read and write.
+//
 // An oversized field returns INVALID_ARGUMENT. gRPC itself rejects a request far above 4 MiB with
 // RESOURCE_EXHAUSTED.
 
@@ -35,6 +38,8 @@ const (
 	KvService_Range_FullMethodName            = "/kvraft.v1.KvService/Range"
 	KvService_StreamRange_FullMethodName      = "/kvraft.v1.KvService/StreamRange"
 	KvService_CompareAndSet_FullMethodName    = "/kvraft.v1.KvService/CompareAndSet"
+	KvService_Touch_FullMethodName            = "/kvraft.v1.KvService/Touch"
+	KvService_Increment_FullMethodName        = "/kvraft.v1.KvService/Increment"
 	KvService_BatchWrite_FullMethodName       = "/kvraft.v1.KvService/BatchWrite"
 	KvService_Txn_FullMethodName              = "/kvraft.v1.KvService/Txn"
 	KvService_CompactRevisions_FullMethodName = "/kvraft.v1.KvService/CompactRevisions"
@@ -63,6 +68,14 @@ type KvServiceClient interface {
 	StreamRange(ctx context.Context, in *StreamRangeRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[StreamRangeResponse], error)
 	// Writes or deletes a key if its modification revision is the expected one.
 	CompareAndSet(ctx context.Context, in *CompareAndSetRequest, opts ...grpc.CallOption) (*CompareAndSetResponse, error)
+	// Gives a key a new deadline and returns it. The key's revisions and version stay, and watches see
+	// no event. If the key does not exist, the call succeeds with `kv` unset. A key with a lease fails
+	// with reason KEY_HAS_LEASE.
+	Touch(ctx context.Context, in *TouchRequest, opts ...grpc.CallOption) (*TouchResponse, error)
+	// Adds to a value that is a signed 64-bit number in decimal, and returns the sum. A missing key
+	// counts as 0. An existing one keeps its deadline or lease. Fails with reason NOT_A_COUNTER or
+	// COUNTER_OVERFLOW.
+	Increment(ctx context.Context, in *IncrementRequest, opts ...grpc.CallOption) (*IncrementResponse, error)
 	// Applies many puts and deletes atomically, in order, as one revision. If the values that they delete
 	// or replace exceed 32 MiB, it changes nothing, and fails with reason RANGE_TOO_LARGE.
 	BatchWrite(ctx context.Context, in *BatchWriteRequest, opts ...grpc.CallOption) (*BatchWriteResponse, error)
@@ -168,6 +181,26 @@ func (c *kvServiceClient) CompareAndSet(ctx context.Context, in *CompareAndSetRe
 	return out, nil
 }
 
+func (c *kvServiceClient) Touch(ctx context.Context, in *TouchRequest, opts ...grpc.CallOption) (*TouchResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(TouchResponse)
+	err := c.cc.Invoke(ctx, KvService_Touch_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *kvServiceClient) Increment(ctx context.Context, in *IncrementRequest, opts ...grpc.CallOption) (*IncrementResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(IncrementResponse)
+	err := c.cc.Invoke(ctx, KvService_Increment_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 func (c *kvServiceClient) BatchWrite(ctx context.Context, in *BatchWriteRequest, opts ...grpc.CallOption) (*BatchWriteResponse, error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(BatchWriteResponse)
@@ -233,6 +266,14 @@ type KvServiceServer interface {
 	StreamRange(*StreamRangeRequest, grpc.ServerStreamingServer[StreamRangeResponse]) error
 	// Writes or deletes a key if its modification revision is the expected one.
 	CompareAndSet(context.Context, *CompareAndSetRequest) (*CompareAndSetResponse, error)
+	// Gives a key a new deadline and returns it. The key's revisions and version stay, and watches see
+	// no event. If the key does not exist, the call succeeds with `kv` unset. A key with a lease fails
+	// with reason KEY_HAS_LEASE.
+	Touch(context.Context, *TouchRequest) (*TouchResponse, error)
+	// Adds to a value that is a signed 64-bit number in decimal, and returns the sum. A missing key
+	// counts as 0. An existing one keeps its deadline or lease. Fails with reason NOT_A_COUNTER or
+	// COUNTER_OVERFLOW.
+	Increment(context.Context, *IncrementRequest) (*IncrementResponse, error)
 	// Applies many puts and deletes atomically, in order, as one revision. If the values that they delete
 	// or replace exceed 32 MiB, it changes nothing, and fails with reason RANGE_TOO_LARGE.
 	BatchWrite(context.Context, *BatchWriteRequest) (*BatchWriteResponse, error)
@@ -279,6 +320,12 @@ func (UnimplementedKvServiceServer) StreamRange(*StreamRangeRequest, grpc.Server
 }
 func (UnimplementedKvServiceServer) CompareAndSet(context.Context, *CompareAndSetRequest) (*CompareAndSetResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method CompareAndSet not implemented")
+}
+func (UnimplementedKvServiceServer) Touch(context.Context, *TouchRequest) (*TouchResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method Touch not implemented")
+}
+func (UnimplementedKvServiceServer) Increment(context.Context, *IncrementRequest) (*IncrementResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method Increment not implemented")
 }
 func (UnimplementedKvServiceServer) BatchWrite(context.Context, *BatchWriteRequest) (*BatchWriteResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method BatchWrite not implemented")
@@ -432,6 +479,42 @@ func _KvService_CompareAndSet_Handler(srv interface{}, ctx context.Context, dec 
 	return interceptor(ctx, in, info, handler)
 }
 
+func _KvService_Touch_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(TouchRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(KvServiceServer).Touch(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: KvService_Touch_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(KvServiceServer).Touch(ctx, req.(*TouchRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _KvService_Increment_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(IncrementRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(KvServiceServer).Increment(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: KvService_Increment_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(KvServiceServer).Increment(ctx, req.(*IncrementRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 func _KvService_BatchWrite_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
 	in := new(BatchWriteRequest)
 	if err := dec(in); err != nil {
@@ -523,6 +606,14 @@ var KvService_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "CompareAndSet",
 			Handler:    _KvService_CompareAndSet_Handler,
+		},
+		{
+			MethodName: "Touch",
+			Handler:    _KvService_Touch_Handler,
+		},
+		{
+			MethodName: "Increment",
+			Handler:    _KvService_Increment_Handler,
 		},
 		{
 			MethodName: "BatchWrite",

@@ -257,6 +257,8 @@ type WriteCommand struct {
 	//	*WriteCommand_GrantLease
 	//	*WriteCommand_RevokeLease
 	//	*WriteCommand_UserData
+	//	*WriteCommand_Touch
+	//	*WriteCommand_Increment
 	Command       isWriteCommand_Command `protobuf_oneof:"command"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -380,6 +382,24 @@ func (x *WriteCommand) GetUserData() *UserDataCommand {
 	return nil
 }
 
+func (x *WriteCommand) GetTouch() *TouchRequest {
+	if x != nil {
+		if x, ok := x.Command.(*WriteCommand_Touch); ok {
+			return x.Touch
+		}
+	}
+	return nil
+}
+
+func (x *WriteCommand) GetIncrement() *IncrementRequest {
+	if x != nil {
+		if x, ok := x.Command.(*WriteCommand_Increment); ok {
+			return x.Increment
+		}
+	}
+	return nil
+}
+
 type isWriteCommand_Command interface {
 	isWriteCommand_Command()
 }
@@ -429,6 +449,16 @@ type WriteCommand_UserData struct {
 	UserData *UserDataCommand `protobuf:"bytes,9,opt,name=user_data,json=userData,proto3,oneof"`
 }
 
+type WriteCommand_Touch struct {
+	// Give a key a new deadline.
+	Touch *TouchRequest `protobuf:"bytes,10,opt,name=touch,proto3,oneof"`
+}
+
+type WriteCommand_Increment struct {
+	// Add to a counter.
+	Increment *IncrementRequest `protobuf:"bytes,11,opt,name=increment,proto3,oneof"`
+}
+
 func (*WriteCommand_Put) isWriteCommand_Command() {}
 
 func (*WriteCommand_Delete) isWriteCommand_Command() {}
@@ -446,6 +476,10 @@ func (*WriteCommand_GrantLease) isWriteCommand_Command() {}
 func (*WriteCommand_RevokeLease) isWriteCommand_Command() {}
 
 func (*WriteCommand_UserData) isWriteCommand_Command() {}
+
+func (*WriteCommand_Touch) isWriteCommand_Command() {}
+
+func (*WriteCommand_Increment) isWriteCommand_Command() {}
 
 // Single-key reads that share one revision and one read index.
 type ReadBatch struct {
@@ -630,6 +664,8 @@ type WriteResult struct {
 	//	*WriteResult_GrantLease
 	//	*WriteResult_RevokeLease
 	//	*WriteResult_UserData
+	//	*WriteResult_Touch
+	//	*WriteResult_Increment
 	//	*WriteResult_Error
 	Result        isWriteResult_Result `protobuf_oneof:"result"`
 	unknownFields protoimpl.UnknownFields
@@ -761,6 +797,24 @@ func (x *WriteResult) GetUserData() *UserDataResponse {
 	return nil
 }
 
+func (x *WriteResult) GetTouch() *TouchResponse {
+	if x != nil {
+		if x, ok := x.Result.(*WriteResult_Touch); ok {
+			return x.Touch
+		}
+	}
+	return nil
+}
+
+func (x *WriteResult) GetIncrement() *IncrementResponse {
+	if x != nil {
+		if x, ok := x.Result.(*WriteResult_Increment); ok {
+			return x.Increment
+		}
+	}
+	return nil
+}
+
 func (x *WriteResult) GetError() *PipelineError {
 	if x != nil {
 		if x, ok := x.Result.(*WriteResult_Error); ok {
@@ -819,6 +873,16 @@ type WriteResult_UserData struct {
 	UserData *UserDataResponse `protobuf:"bytes,11,opt,name=user_data,json=userData,proto3,oneof"`
 }
 
+type WriteResult_Touch struct {
+	// Result of a Touch.
+	Touch *TouchResponse `protobuf:"bytes,12,opt,name=touch,proto3,oneof"`
+}
+
+type WriteResult_Increment struct {
+	// Result of an increment.
+	Increment *IncrementResponse `protobuf:"bytes,13,opt,name=increment,proto3,oneof"`
+}
+
 type WriteResult_Error struct {
 	// Set if the command failed.
 	Error *PipelineError `protobuf:"bytes,8,opt,name=error,proto3,oneof"`
@@ -841,6 +905,10 @@ func (*WriteResult_GrantLease) isWriteResult_Result() {}
 func (*WriteResult_RevokeLease) isWriteResult_Result() {}
 
 func (*WriteResult_UserData) isWriteResult_Result() {}
+
+func (*WriteResult_Touch) isWriteResult_Result() {}
+
+func (*WriteResult_Increment) isWriteResult_Result() {}
 
 func (*WriteResult_Error) isWriteResult_Result() {}
 
@@ -1296,7 +1364,7 @@ const file_kvraft_v1_pipeline_proto_rawDesc = "" +
 	"\rallow_partial\x18\x03 \x01(\bR\fallowPartial\x12#\n" +
 	"\rallow_interim\x18\x04 \x01(\bR\fallowInterim\x12,\n" +
 	"\x0ftracks_attempts\x18\x05 \x01(\bH\x00R\x0etracksAttempts\x88\x01\x01B\x12\n" +
-	"\x10_tracks_attempts\"\xb3\x04\n" +
+	"\x10_tracks_attempts\"\xa1\x05\n" +
 	"\fWriteCommand\x12)\n" +
 	"\x03put\x18\x01 \x01(\v2\x15.kvraft.v1.PutRequestH\x00R\x03put\x122\n" +
 	"\x06delete\x18\x02 \x01(\v2\x18.kvraft.v1.DeleteRequestH\x00R\x06delete\x12B\n" +
@@ -1308,7 +1376,10 @@ const file_kvraft_v1_pipeline_proto_rawDesc = "" +
 	"\vgrant_lease\x18\a \x01(\v2\x1c.kvraft.v1.GrantLeaseRequestH\x00R\n" +
 	"grantLease\x12B\n" +
 	"\frevoke_lease\x18\b \x01(\v2\x1d.kvraft.v1.RevokeLeaseRequestH\x00R\vrevokeLease\x129\n" +
-	"\tuser_data\x18\t \x01(\v2\x1a.kvraft.v1.UserDataCommandH\x00R\buserDataB\t\n" +
+	"\tuser_data\x18\t \x01(\v2\x1a.kvraft.v1.UserDataCommandH\x00R\buserData\x12/\n" +
+	"\x05touch\x18\n" +
+	" \x01(\v2\x17.kvraft.v1.TouchRequestH\x00R\x05touch\x12;\n" +
+	"\tincrement\x18\v \x01(\v2\x1b.kvraft.v1.IncrementRequestH\x00R\tincrementB\t\n" +
 	"\acommand\"\x83\x01\n" +
 	"\tReadBatch\x12\x19\n" +
 	"\x04keys\x18\x01 \x03(\fB\x05\xe0\xbb\x18\xe8\aR\x04keys\x128\n" +
@@ -1321,7 +1392,7 @@ const file_kvraft_v1_pipeline_proto_rawDesc = "" +
 	"\x06values\x18\x04 \x03(\v2\x15.kvraft.v1.ReadResultR\x06values\x12.\n" +
 	"\x05error\x18\x05 \x01(\v2\x18.kvraft.v1.PipelineErrorR\x05error\x12\x18\n" +
 	"\ainterim\x18\x06 \x01(\bR\ainterim\x12\x1c\n" +
-	"\tpositions\x18\a \x03(\rR\tpositions\"\x88\x05\n" +
+	"\tpositions\x18\a \x03(\rR\tpositions\"\xf8\x05\n" +
 	"\vWriteResult\x12\x1a\n" +
 	"\brevision\x18\x01 \x01(\x04R\brevision\x12*\n" +
 	"\x03put\x18\x02 \x01(\v2\x16.kvraft.v1.PutResponseH\x00R\x03put\x123\n" +
@@ -1336,6 +1407,8 @@ const file_kvraft_v1_pipeline_proto_rawDesc = "" +
 	"\frevoke_lease\x18\n" +
 	" \x01(\v2\x1e.kvraft.v1.RevokeLeaseResponseH\x00R\vrevokeLease\x12:\n" +
 	"\tuser_data\x18\v \x01(\v2\x1b.kvraft.v1.UserDataResponseH\x00R\buserData\x120\n" +
+	"\x05touch\x18\f \x01(\v2\x18.kvraft.v1.TouchResponseH\x00R\x05touch\x12<\n" +
+	"\tincrement\x18\r \x01(\v2\x1c.kvraft.v1.IncrementResponseH\x00R\tincrement\x120\n" +
 	"\x05error\x18\b \x01(\v2\x18.kvraft.v1.PipelineErrorH\x00R\x05errorB\b\n" +
 	"\x06result\"K\n" +
 	"\n" +
@@ -1411,18 +1484,22 @@ var file_kvraft_v1_pipeline_proto_goTypes = []any{
 	(*GrantLeaseRequest)(nil),        // 20: kvraft.v1.GrantLeaseRequest
 	(*RevokeLeaseRequest)(nil),       // 21: kvraft.v1.RevokeLeaseRequest
 	(*UserDataCommand)(nil),          // 22: kvraft.v1.UserDataCommand
-	(Consistency)(0),                 // 23: kvraft.v1.Consistency
-	(*ResponseHeader)(nil),           // 24: kvraft.v1.ResponseHeader
-	(*PutResponse)(nil),              // 25: kvraft.v1.PutResponse
-	(*DeleteResponse)(nil),           // 26: kvraft.v1.DeleteResponse
-	(*DeleteRangeResponse)(nil),      // 27: kvraft.v1.DeleteRangeResponse
-	(*CompareAndSetResponse)(nil),    // 28: kvraft.v1.CompareAndSetResponse
-	(*BatchWriteResponse)(nil),       // 29: kvraft.v1.BatchWriteResponse
-	(*TxnResponse)(nil),              // 30: kvraft.v1.TxnResponse
-	(*GrantLeaseResponse)(nil),       // 31: kvraft.v1.GrantLeaseResponse
-	(*RevokeLeaseResponse)(nil),      // 32: kvraft.v1.RevokeLeaseResponse
-	(*UserDataResponse)(nil),         // 33: kvraft.v1.UserDataResponse
-	(*KeyValue)(nil),                 // 34: kvraft.v1.KeyValue
+	(*TouchRequest)(nil),             // 23: kvraft.v1.TouchRequest
+	(*IncrementRequest)(nil),         // 24: kvraft.v1.IncrementRequest
+	(Consistency)(0),                 // 25: kvraft.v1.Consistency
+	(*ResponseHeader)(nil),           // 26: kvraft.v1.ResponseHeader
+	(*PutResponse)(nil),              // 27: kvraft.v1.PutResponse
+	(*DeleteResponse)(nil),           // 28: kvraft.v1.DeleteResponse
+	(*DeleteRangeResponse)(nil),      // 29: kvraft.v1.DeleteRangeResponse
+	(*CompareAndSetResponse)(nil),    // 30: kvraft.v1.CompareAndSetResponse
+	(*BatchWriteResponse)(nil),       // 31: kvraft.v1.BatchWriteResponse
+	(*TxnResponse)(nil),              // 32: kvraft.v1.TxnResponse
+	(*GrantLeaseResponse)(nil),       // 33: kvraft.v1.GrantLeaseResponse
+	(*RevokeLeaseResponse)(nil),      // 34: kvraft.v1.RevokeLeaseResponse
+	(*UserDataResponse)(nil),         // 35: kvraft.v1.UserDataResponse
+	(*TouchResponse)(nil),            // 36: kvraft.v1.TouchResponse
+	(*IncrementResponse)(nil),        // 37: kvraft.v1.IncrementResponse
+	(*KeyValue)(nil),                 // 38: kvraft.v1.KeyValue
 }
 var file_kvraft_v1_pipeline_proto_depIdxs = []int32{
 	1,  // 0: kvraft.v1.PipelineRequest.writes:type_name -> kvraft.v1.WriteBatch
@@ -1438,34 +1515,38 @@ var file_kvraft_v1_pipeline_proto_depIdxs = []int32{
 	20, // 10: kvraft.v1.WriteCommand.grant_lease:type_name -> kvraft.v1.GrantLeaseRequest
 	21, // 11: kvraft.v1.WriteCommand.revoke_lease:type_name -> kvraft.v1.RevokeLeaseRequest
 	22, // 12: kvraft.v1.WriteCommand.user_data:type_name -> kvraft.v1.UserDataCommand
-	23, // 13: kvraft.v1.ReadBatch.consistency:type_name -> kvraft.v1.Consistency
-	24, // 14: kvraft.v1.PipelineResponse.header:type_name -> kvraft.v1.ResponseHeader
-	5,  // 15: kvraft.v1.PipelineResponse.results:type_name -> kvraft.v1.WriteResult
-	6,  // 16: kvraft.v1.PipelineResponse.values:type_name -> kvraft.v1.ReadResult
-	7,  // 17: kvraft.v1.PipelineResponse.error:type_name -> kvraft.v1.PipelineError
-	25, // 18: kvraft.v1.WriteResult.put:type_name -> kvraft.v1.PutResponse
-	26, // 19: kvraft.v1.WriteResult.delete:type_name -> kvraft.v1.DeleteResponse
-	27, // 20: kvraft.v1.WriteResult.delete_range:type_name -> kvraft.v1.DeleteRangeResponse
-	28, // 21: kvraft.v1.WriteResult.compare_and_set:type_name -> kvraft.v1.CompareAndSetResponse
-	29, // 22: kvraft.v1.WriteResult.batch_write:type_name -> kvraft.v1.BatchWriteResponse
-	30, // 23: kvraft.v1.WriteResult.txn:type_name -> kvraft.v1.TxnResponse
-	31, // 24: kvraft.v1.WriteResult.grant_lease:type_name -> kvraft.v1.GrantLeaseResponse
-	32, // 25: kvraft.v1.WriteResult.revoke_lease:type_name -> kvraft.v1.RevokeLeaseResponse
-	33, // 26: kvraft.v1.WriteResult.user_data:type_name -> kvraft.v1.UserDataResponse
-	7,  // 27: kvraft.v1.WriteResult.error:type_name -> kvraft.v1.PipelineError
-	34, // 28: kvraft.v1.ReadResult.kv:type_name -> kvraft.v1.KeyValue
-	10, // 29: kvraft.v1.PipelineError.metadata:type_name -> kvraft.v1.PipelineError.MetadataEntry
-	11, // 30: kvraft.v1.BatchCallRequest.calls:type_name -> kvraft.v1.BatchCallRequest.Call
-	12, // 31: kvraft.v1.BatchCallResponse.answers:type_name -> kvraft.v1.BatchCallResponse.Answer
-	0,  // 32: kvraft.v1.PipelineService.Pipeline:input_type -> kvraft.v1.PipelineRequest
-	8,  // 33: kvraft.v1.PipelineService.BatchCall:input_type -> kvraft.v1.BatchCallRequest
-	4,  // 34: kvraft.v1.PipelineService.Pipeline:output_type -> kvraft.v1.PipelineResponse
-	9,  // 35: kvraft.v1.PipelineService.BatchCall:output_type -> kvraft.v1.BatchCallResponse
-	34, // [34:36] is the sub-list for method output_type
-	32, // [32:34] is the sub-list for method input_type
-	32, // [32:32] is the sub-list for extension type_name
-	32, // [32:32] is the sub-list for extension extendee
-	0,  // [0:32] is the sub-list for field type_name
+	23, // 13: kvraft.v1.WriteCommand.touch:type_name -> kvraft.v1.TouchRequest
+	24, // 14: kvraft.v1.WriteCommand.increment:type_name -> kvraft.v1.IncrementRequest
+	25, // 15: kvraft.v1.ReadBatch.consistency:type_name -> kvraft.v1.Consistency
+	26, // 16: kvraft.v1.PipelineResponse.header:type_name -> kvraft.v1.ResponseHeader
+	5,  // 17: kvraft.v1.PipelineResponse.results:type_name -> kvraft.v1.WriteResult
+	6,  // 18: kvraft.v1.PipelineResponse.values:type_name -> kvraft.v1.ReadResult
+	7,  // 19: kvraft.v1.PipelineResponse.error:type_name -> kvraft.v1.PipelineError
+	27, // 20: kvraft.v1.WriteResult.put:type_name -> kvraft.v1.PutResponse
+	28, // 21: kvraft.v1.WriteResult.delete:type_name -> kvraft.v1.DeleteResponse
+	29, // 22: kvraft.v1.WriteResult.delete_range:type_name -> kvraft.v1.DeleteRangeResponse
+	30, // 23: kvraft.v1.WriteResult.compare_and_set:type_name -> kvraft.v1.CompareAndSetResponse
+	31, // 24: kvraft.v1.WriteResult.batch_write:type_name -> kvraft.v1.BatchWriteResponse
+	32, // 25: kvraft.v1.WriteResult.txn:type_name -> kvraft.v1.TxnResponse
+	33, // 26: kvraft.v1.WriteResult.grant_lease:type_name -> kvraft.v1.GrantLeaseResponse
+	34, // 27: kvraft.v1.WriteResult.revoke_lease:type_name -> kvraft.v1.RevokeLeaseResponse
+	35, // 28: kvraft.v1.WriteResult.user_data:type_name -> kvraft.v1.UserDataResponse
+	36, // 29: kvraft.v1.WriteResult.touch:type_name -> kvraft.v1.TouchResponse
+	37, // 30: kvraft.v1.WriteResult.increment:type_name -> kvraft.v1.IncrementResponse
+	7,  // 31: kvraft.v1.WriteResult.error:type_name -> kvraft.v1.PipelineError
+	38, // 32: kvraft.v1.ReadResult.kv:type_name -> kvraft.v1.KeyValue
+	10, // 33: kvraft.v1.PipelineError.metadata:type_name -> kvraft.v1.PipelineError.MetadataEntry
+	11, // 34: kvraft.v1.BatchCallRequest.calls:type_name -> kvraft.v1.BatchCallRequest.Call
+	12, // 35: kvraft.v1.BatchCallResponse.answers:type_name -> kvraft.v1.BatchCallResponse.Answer
+	0,  // 36: kvraft.v1.PipelineService.Pipeline:input_type -> kvraft.v1.PipelineRequest
+	8,  // 37: kvraft.v1.PipelineService.BatchCall:input_type -> kvraft.v1.BatchCallRequest
+	4,  // 38: kvraft.v1.PipelineService.Pipeline:output_type -> kvraft.v1.PipelineResponse
+	9,  // 39: kvraft.v1.PipelineService.BatchCall:output_type -> kvraft.v1.BatchCallResponse
+	38, // [38:40] is the sub-list for method output_type
+	36, // [36:38] is the sub-list for method input_type
+	36, // [36:36] is the sub-list for extension type_name
+	36, // [36:36] is the sub-list for extension extendee
+	0,  // [0:36] is the sub-list for field type_name
 }
 
 func init() { file_kvraft_v1_pipeline_proto_init() }
@@ -1493,6 +1574,8 @@ func file_kvraft_v1_pipeline_proto_init() {
 		(*WriteCommand_GrantLease)(nil),
 		(*WriteCommand_RevokeLease)(nil),
 		(*WriteCommand_UserData)(nil),
+		(*WriteCommand_Touch)(nil),
+		(*WriteCommand_Increment)(nil),
 	}
 	file_kvraft_v1_pipeline_proto_msgTypes[5].OneofWrappers = []any{
 		(*WriteResult_Put)(nil),
@@ -1504,6 +1587,8 @@ func file_kvraft_v1_pipeline_proto_init() {
 		(*WriteResult_GrantLease)(nil),
 		(*WriteResult_RevokeLease)(nil),
 		(*WriteResult_UserData)(nil),
+		(*WriteResult_Touch)(nil),
+		(*WriteResult_Increment)(nil),
 		(*WriteResult_Error)(nil),
 	}
 	file_kvraft_v1_pipeline_proto_msgTypes[7].OneofWrappers = []any{}

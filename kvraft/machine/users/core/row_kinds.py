@@ -5,6 +5,8 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Sequence
 from typing import NamedTuple
 
+from kvraft.machine import records, work
+from kvraft.machine.keys import KEY_TIMER, KV, kv_user_key, timer_key
 from kvraft.machine.users.core import keys, timers
 from kvraft.machine.users.core.exports import Export
 from kvraft.machine.users.core.invariants import MISPLACED_INDEX, Report
@@ -66,8 +68,27 @@ class Kind(NamedTuple):
 KINDS: dict[tuple[int, bytes], Kind] = {}
 
 
+def _key_deadline(row: bytes) -> int | None:
+    """Keys have background timers, because any number of them can share a deadline."""
+    return timers.in_background(records.deadline(row)) if records.has_deadline(row) else None
+
+
+def _expire_key(space: UserSpace, row_key: bytes) -> None:
+    row = space.get(row_key)
+    assert row is not None, "a timer fires only for a row that exists"
+    space.charge(work.of_row(row))
+    space.space.delete(kv_user_key(row_key), row)
+
+
+_KEYS = Kind(USER, b"", "keys", [Timer(KEY_TIMER, _key_deadline, _expire_key)])
+"""The key-value space. It belongs to no user, so it is not in `KINDS`."""
+timers.HANDLERS[KEY_TIMER] = _expire_key
+
+
 def of_row(row_key: bytes) -> Kind | None:
     """Returns the declaration of any row of the state, if it has one."""
+    if row_key.startswith(KV):
+        return _KEYS
     if not row_key.startswith(keys.OWNED[0]):
         return None
     tag_at = row_key.index(0, 4) + 1 if row_key[3] in _TAGGED else len(row_key)
@@ -86,7 +107,7 @@ def index_keys(row_key: bytes, row: bytes) -> list[bytes]:
     found = [entry] if kind.index_key and (entry := kind.index_key(row_key, row)) else []
     for timer in kind.timers:
         if timer.applies_to(row_key) and (due_ms := timer.deadline(row)) is not None:
-            found.append(timers.key(due_ms, timer.kind, row_key))
+            found.append(timer_key(due_ms, timer.kind, row_key))
     return found
 
 

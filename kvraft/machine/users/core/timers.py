@@ -15,13 +15,12 @@ from collections.abc import Callable, Iterator
 from itertools import islice
 
 from kvraft.machine import features, shards
-from kvraft.machine.keys import prefix_end
+from kvraft.machine.keys import BACKGROUND, TIMERS, prefix_end, timer_key
 from kvraft.machine.users.core.space import UserSpace
 from kvraft.storage.interfaces import StateReader
 
-_SPACE = b"\x0e"
-_KIND_AT = len(_SPACE) + 8
-ALL = (_SPACE, prefix_end(_SPACE))
+_KIND_AT = len(TIMERS) + 8
+ALL = (TIMERS, prefix_end(TIMERS))
 
 WORK_MAX = 6_000
 """No further timer fires in a command once it has cost this much."""
@@ -29,7 +28,6 @@ BACKGROUND_WORK_MAX = 2_000
 """The same for background timers. A backlog is processed by one command after another, so every write may
 wait for this much work."""
 _TIMERS_MAX = 1_000
-_BACKGROUND = 1 << 63
 
 Handler = Callable[[UserSpace, bytes], None]
 """Receives the row key of a timer that has just been deleted, and may set a new one. It does a bounded
@@ -41,12 +39,7 @@ HANDLERS: dict[bytes, Handler] = {}
 
 def in_background(due_ms: int) -> int:
     """Returns the deadline of a background timer."""
-    return _BACKGROUND + due_ms
-
-
-def key(due_ms: int, kind: bytes, row_key: bytes) -> bytes:
-    """Returns the key of a timer."""
-    return _SPACE + due_ms.to_bytes(8) + kind + row_key
+    return BACKGROUND + due_ms
 
 
 def parts(timer: bytes) -> tuple[int, bytes, bytes]:
@@ -56,12 +49,12 @@ def parts(timer: bytes) -> tuple[int, bytes, bytes]:
 
 def put(space: UserSpace, due_ms: int, kind: bytes, row_key: bytes) -> None:
     """Sets a timer that does not exist."""
-    space.put(key(due_ms, kind, row_key), b"", None)
+    space.put(timer_key(due_ms, kind, row_key), b"", None)
 
 
 def delete(space: UserSpace, due_ms: int, kind: bytes, row_key: bytes) -> None:
     """Cancels a timer, unless it has fired. One fires without effect while an erasure hides its row."""
-    space.write(key(due_ms, kind, row_key), None)
+    space.write(timer_key(due_ms, kind, row_key), None)
 
 
 def move(space: UserSpace, before_ms: int, after_ms: int, kind: bytes, row_key: bytes) -> None:
@@ -75,8 +68,8 @@ def move(space: UserSpace, before_ms: int, after_ms: int, kind: bytes, row_key: 
 def _due(state: StateReader, clock_ms: int) -> Iterator[tuple[bytes, bytes]]:
     """Yields the due timers of served shards. They are background timers if `clock_ms` is `in_background`,
     and ordinary ones otherwise."""
-    start = _SPACE + (clock_ms & _BACKGROUND).to_bytes(8)
-    return shards.served(state).scan(start, _SPACE + (clock_ms + 1).to_bytes(8))
+    start = TIMERS + (clock_ms & BACKGROUND).to_bytes(8)
+    return shards.served(state).scan(start, TIMERS + (clock_ms + 1).to_bytes(8))
 
 
 def first_due_ms(state: StateReader, clock_ms: int) -> int | None:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import pytest
 
+from kvraft.machine.keys import timer_key
 from kvraft.machine.users import erasure
 from kvraft.machine.users.core import keys, row_kinds, timers
 from kvraft.machine.users.core.invariants import DANGLING_REFERENCE, MISPLACED_INDEX, UNREADABLE_ROW, Report
@@ -23,7 +24,7 @@ def reminder_rows(user_id: str, due_ms: int, text: bytes = b"call") -> dict[byte
     row_key = keys.user_key(user_id) + TAG + b"first"
     return {
         row_key: b"%d %b" % (due_ms, text),
-        timers.key(due_ms, TIMER, row_key): keys.NO_ROW,
+        timer_key(due_ms, TIMER, row_key): keys.NO_ROW,
         index_key(row_key): keys.NO_ROW,
     }
 

@@ -32,6 +32,7 @@ class Scenario:
 
     async def run(self) -> None:
         await self._keys()
+        await self._expiring_keys()
         await self._leases()
         await self._devices()
         await self._sends()
@@ -90,6 +91,22 @@ class Scenario:
         assert (await self.ok("DeleteRange", range={"prefix": b"t"})).deleted == 1
         await self.ok("CompactRevisions", revision=first.header.revision)
         await self.fails("INVALID_ARGUMENT", "CompactRevisions", range={"start": b"a"})
+
+    async def _expiring_keys(self) -> None:
+        hour = {"seconds": 3_600}
+        await self.ok("Put", key=b"session", value=b"a", ttl=hour)
+        await self.ok("Put", key=b"session", value=b"b", keep_expiry=True)
+        kv = (await self.ok("Get", key=b"session")).kv
+        touched = (await self.ok("Touch", key=b"session", ttl={"seconds": 7_200})).kv
+        assert (touched.value, touched.mod_revision) == (b"b", kv.mod_revision)
+        assert touched.expire_time.seconds - kv.expire_time.seconds >= 3_600
+        assert not (await self.ok("Touch", key=b"nothing", ttl=hour)).HasField("kv")
+        await self.fails("KEY_NOT_FOUND", "Put", key=b"nothing", keep_expiry=True)
+        await self.fails("NOT_A_COUNTER", "Increment", key=b"session")
+        first = await self.ok("Increment", key=b"counter", ttl=hour)
+        second = await self.ok("Increment", key=b"counter", delta=-3, ttl={"seconds": 1})
+        assert (first.value, second.value, second.expire_time) == (1, -2, first.expire_time)
+        await self.fails("COUNTER_OVERFLOW", "Increment", key=b"counter", delta=-(2**63))
 
     async def _leases(self) -> None:
         for request_id in (None, *[{"idempotency_key": b"the key of a grant"}] * 2):

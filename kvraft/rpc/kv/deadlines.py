@@ -1,0 +1,81 @@
+"""Keeps expired keys out of reads, until their timers have deleted them.
+
+A command decides by replicated time whether a key exists, and a linearizable read must agree with it. That
+time advances only with log entries, so it may lag behind a deadline that has passed. A read that meets such a
+key is *in doubt*: it commits an empty command, which advances the time, and reads again. The node's clocks
+only choose when to do so. Other reads promise no order, and use the node's estimate.
+"""
+
+from __future__ import annotations
+
+from itertools import islice
+
+from kvraft.api.errors import RequestError, not_applied
+from kvraft.api.reasons import Reason
+from kvraft.internal.v1.command_pb2 import Command
+from kvraft.machine import keys
+from kvraft.machine.records import deadline, has_deadline
+from kvraft.machine.users.core import timers
+from kvraft.node.serving import Serving
+from kvraft.rpc.auth.token_clock import wall_clock_ms
+from kvraft.v1.common_pb2 import CONSISTENCY_AT_LEAST, CONSISTENCY_STALE
+
+_LAG_MS = 100
+"""How far a follower's estimate may be behind the leader's time, because it applies each entry later."""
+_EXAMINED_TIMERS_MAX = 100
+_EMPTY_TXN = Command(txn={}).SerializeToString()
+
+
+class Deadlines:
+    """The time at which one read sees the keys."""
+
+    __slots__ = ("_is_linearizable", "_node", "clock_ms", "is_in_doubt")
+
+    def __init__(self, node: Serving, consistency: int, clock_ms: int) -> None:
+        """`clock_ms` is the replicated time of the state that is read."""
+        self._node = node
+        self._is_linearizable = consistency not in (CONSISTENCY_STALE, CONSISTENCY_AT_LEAST)
+        self.clock_ms = clock_ms if self._is_linearizable else max(clock_ms, node.time_ms())
+        self.is_in_doubt = False
+        """Whether `visible` has returned a row that may have expired."""
+
+    def visible(self, row: bytes | None) -> bytes | None:
+        """Returns a key's row, or None if it has expired."""
+        if row is None or not has_deadline(row):
+            return row
+        expire_ms = deadline(row)
+        if expire_ms <= self.clock_ms:
+            return None
+        self.is_in_doubt |= self._is_linearizable and expire_ms <= self._latest_ms()
+        return row
+
+    def doubts_range(self, start: bytes, end: bytes) -> bool:
+        """Returns whether a read of these rows could be in doubt, without reading them."""
+        if not self._is_linearizable:
+            return False
+        first, after = (timers.in_background(each + 1) for each in (self.clock_ms, self._latest_ms()))
+        due = self._node.state.scan(keys.timer_key(first, b"", b""), keys.timer_key(after, b"", b""))
+        row_keys = [timers.parts(timer)[2] for timer, _ in islice(due, _EXAMINED_TIMERS_MAX)]
+        return len(row_keys) == _EXAMINED_TIMERS_MAX or any(start <= each < end for each in row_keys)
+
+    def _latest_ms(self) -> int:
+        """Returns the latest that replicated time can be now. A follower also needs its wall clock, because
+        it may have applied the last entry long after its commit."""
+        node = self._node
+        if node.leads and not node.cells.cell_id:
+            return node.time_ms()
+        return max(node.time_ms(), wall_clock_ms(), self.clock_ms) + _LAG_MS
+
+
+async def advance_time(node: Serving) -> int:
+    """Brings the replicated time of the cell that stores the keys up to date. Returns the least time for the
+    next read: 0, unless full disks stop all writes, and with them replicated time. Raises RequestError."""
+    try:
+        await node.write(_EMPTY_TXN, grows_state=False, work=1)
+    except RequestError as error:
+        if error.reason is Reason.NO_SPACE:
+            return node.time_ms()
+        if error.applied == "unknown":  # the caller has asked for no write
+            raise not_applied() from None
+        raise
+    return 0
