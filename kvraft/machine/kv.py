@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Generator, Iterator
+from collections.abc import Callable, Generator, Iterator
 from itertools import repeat
+from typing import Any
 
 from kvraft.api.reasons import Reason
 from kvraft.internal.v1 import command_pb2
@@ -20,6 +21,7 @@ from kvraft.machine.results import (
     Failed,
     IncrementResult,
     PutResult,
+    Result,
     TouchResult,
 )
 from kvraft.machine.space import KvSpace
@@ -183,6 +185,15 @@ def compact(space: KvSpace, revision: int) -> DoneResult | Failed:
     if revision > compact_revision(space.state):
         space.state.put(keys.COMPACT_REVISION, revision.to_bytes(8), space.state.get(keys.COMPACT_REVISION))
     return DoneResult()
+
+
+WITHOUT_STEPS: dict[str, Callable[[KvSpace, Any], Result]] = {
+    "delete": delete,
+    "compare_and_set": compare_and_set,
+    "increment": increment,
+    "compact_revision": compact,
+}
+"""Handlers that never pause, by their field of `Command`."""
 
 
 def compact_revision(reader: StateReader) -> int:

@@ -494,21 +494,15 @@ class Machine:
                 if isinstance(done, (SendResult, UserDataResult, Failed)):
                     return self._finish_users(users, done)
                 return self._execute_in_steps(users, done)
-            case "increment":
-                result = kv.increment(space, command.increment)
+            case "delete" | "compare_and_set" | "increment" | "compact_revision" as kind:
+                result = kv.WITHOUT_STEPS[kind](space, getattr(command, kind))
             case "touch":
                 result = kv.touch(space, command.touch)
                 changed = not isinstance(result, Failed) and result.record is not None
-            case "delete":
-                result = kv.delete(space, command.delete)
             case "delete_range":
                 return self._execute_in_steps(
                     self._users(space), kv.delete_range(space, command.delete_range, self._removed_max())
                 )
-            case "compact_revision":
-                result = kv.compact(space, command.compact_revision)
-            case "compare_and_set":
-                result = kv.compare_and_set(space, command.compare_and_set)
             case "batch_write":
                 return self._execute_atomic(
                     space, partial(kv.batch_write, space, command.batch_write, self._removed_max())

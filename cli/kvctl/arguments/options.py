@@ -31,6 +31,12 @@ through_option = partial(click.option, "--through", "through_revision", type=POS
 wait_option = partial(click.option, "--wait", "wait_s", type=seconds(), default=0.0)
 
 
+def check_one_expiry(lease_id: int | None, ttl_s: float | None, keep_expiry: bool) -> None:
+    """Raises UsageError if a write says in several ways when its key ends."""
+    if (lease_id is not None) + (ttl_s is not None) + keep_expiry > 1:
+        raise click.UsageError("specify only one of --lease, --ttl and --keep-expiry")
+
+
 def ignored_flag(key: str) -> Decorator:
     """Returns the hidden flags `--KEY` and `--no-KEY` of a removed setting, which only print a warning."""
     on, off = f"--{key}".replace("_", "-"), f"--no-{key}".replace("_", "-")

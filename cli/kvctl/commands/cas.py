@@ -3,12 +3,12 @@
 from __future__ import annotations
 
 from pathlib import Path
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, NoReturn
 
 import click
 
 from kvctl.arguments.encoding import from_typed, to_cell
-from kvctl.arguments.options import key_ttl_option, lease_id_option
+from kvctl.arguments.options import check_one_expiry, key_ttl_option, lease_id_option
 from kvctl.arguments.parameters import BYTES, REVISION
 from kvctl.cluster.connection import connect
 from kvctl.failure import exit_false
@@ -17,7 +17,7 @@ from kvctl.printing.output import show
 from kvctl.settings import Command, Settings, pass_settings
 
 if TYPE_CHECKING:
-    from kvraft.client import SyncClient
+    from kvraft.client import KeyValue, SyncClient
 
 
 @click.command(cls=Command)
@@ -68,8 +68,7 @@ def cas(
         raise click.UsageError(
             "--delete cannot be combined with VALUE, --file, --lease, --ttl or --keep-expiry"
         )
-    if (lease_id is not None) + (ttl_s is not None) + keep_expiry > 1:
-        raise click.UsageError("specify only one of --lease, --ttl and --keep-expiry")
+    check_one_expiry(lease_id, ttl_s, keep_expiry)
     name = from_typed(key, hexadecimal=settings.hex)
     stored = None if delete else value_of(value, file, hexadecimal=settings.hex)
     # Usually an unset variable or a failed producer.
@@ -94,8 +93,12 @@ def cas(
         show(settings, result, f"revision {result.header.revision}")
         return
     show(settings, result)
-    shown = to_cell(name, hexadecimal=settings.hex)
-    found = f"is at revision {result.current.mod_revision}" if result.current else "does not exist"
+    _exit_changed(settings, name, expect, result.current)
+
+
+def _exit_changed(settings: Settings, key: bytes, expect: int, current: KeyValue | None) -> NoReturn:
+    shown = to_cell(key, hexadecimal=settings.hex)
+    found = f"is at revision {current.mod_revision}" if current else "does not exist"
     expected = f"revision {expect}" if expect else "no such key"
     exit_false(
         settings, f"nothing was changed: {shown} {found}, expected {expected}", reason="COMPARE_FAILED"

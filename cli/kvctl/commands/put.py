@@ -7,7 +7,7 @@ from pathlib import Path
 import click
 
 from kvctl.arguments.encoding import from_typed, to_cell
-from kvctl.arguments.options import key_ttl_option, lease_id_option
+from kvctl.arguments.options import check_one_expiry, key_ttl_option, lease_id_option
 from kvctl.arguments.parameters import BYTES
 from kvctl.cluster.connection import connect
 from kvctl.input_output import value_file_option, value_of
@@ -50,8 +50,7 @@ def put(
     date | kvctl put now
     kvctl put -- temperature -3
     """
-    if (lease_id is not None) + (ttl_s is not None) + keep_expiry > 1:
-        raise click.UsageError("specify only one of --lease, --ttl and --keep-expiry")
+    check_one_expiry(lease_id, ttl_s, keep_expiry)
     stored = value_of(value, file, hexadecimal=settings.hex)
     with connect(settings) as client:
         result = client.kv.put(

@@ -1,7 +1,7 @@
 """The key-value API.
 
 keyspace             `client.kv`: one method for each RPC of `KvService`
-keys                 key ranges
+keys, ttl            key ranges and TTLs
 results              result types
 operations           operations for batches and transactions
 compare, txn         conditions and transactions

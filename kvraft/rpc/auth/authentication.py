@@ -40,8 +40,8 @@ from kvraft.rpc.auth.end_users import EndUser
 from kvraft.rpc.auth.jwks_refresh import JwksRefresher
 from kvraft.rpc.auth.jwt_cache import JwtCache
 from kvraft.rpc.auth.permissions import Rights
-from kvraft.rpc.auth.token_clock import TokenClock
 from kvraft.rpc.auth.write_quota import WriteQuota
+from kvraft.rpc.core.token_clock import TokenClock
 from kvraft.v1 import auth_pb2, operation_pb2
 from kvraft.wire.rate_limit import Pace
 

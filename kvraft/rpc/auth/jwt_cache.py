@@ -13,10 +13,10 @@ from kvraft.machine.users.auth import rbac, revocations
 from kvraft.machine.users.core import calendar_time, keys
 from kvraft.node.serving import Serving
 from kvraft.rpc.admission.callers import EXPIRED, Refused
-from kvraft.rpc.auth import token_clock
 from kvraft.rpc.auth.end_users import DEVICE_LOGGED_OUT, EndUser
 from kvraft.rpc.auth.jwt_verifier import CLOCK_SKEW_MS, InvalidTokenError, JwtVerifier, UnknownKeyError
 from kvraft.rpc.auth.write_quota import WriteQuota
+from kvraft.rpc.core import token_clock
 from kvraft.v1 import auth_pb2
 from kvraft.wire.rate_limit import Pace
 

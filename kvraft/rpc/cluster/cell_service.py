@@ -20,12 +20,12 @@ from kvraft.node.cells import holds, host
 from kvraft.node.cells.cells import Cells
 from kvraft.node.cells.replicator import auth_copy
 from kvraft.node.serving import Serving
-from kvraft.rpc.auth.token_clock import wall_clock_ms
 from kvraft.rpc.cells import rejoins, upgrades
 from kvraft.rpc.cluster.placement import PlacementMethods
 from kvraft.rpc.core.context import Context
 from kvraft.rpc.core.header import ResponseHeaders
 from kvraft.rpc.core.rules import cell_error, check_most, check_not_empty, invalid
+from kvraft.rpc.core.token_clock import wall_clock_ms
 from kvraft.rpc.validation.edit_checks import check_duration
 from kvraft.v1 import cell_pb2, common_pb2
 

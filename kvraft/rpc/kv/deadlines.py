@@ -17,7 +17,7 @@ from kvraft.machine import keys
 from kvraft.machine.records import deadline, has_deadline
 from kvraft.machine.users.core import timers
 from kvraft.node.serving import Serving
-from kvraft.rpc.auth.token_clock import wall_clock_ms
+from kvraft.rpc.core import token_clock
 from kvraft.v1.common_pb2 import CONSISTENCY_AT_LEAST, CONSISTENCY_STALE
 
 _LAG_MS = 100
@@ -64,7 +64,7 @@ class Deadlines:
         node = self._node
         if node.leads and not node.cells.cell_id:
             return node.time_ms()
-        return max(node.time_ms(), wall_clock_ms(), self.clock_ms) + _LAG_MS
+        return max(node.time_ms(), token_clock.wall_clock_ms(), self.clock_ms) + _LAG_MS
 
 
 async def advance_time(node: Serving) -> int:

@@ -29,8 +29,8 @@ from kvraft.node.cells import host
 from kvraft.node.replica.leader_clock import LeaderClock
 from kvraft.raft.configuration import Configuration
 from kvraft.rpc.admission.callers import Refused
-from kvraft.rpc.auth import token_clock
 from kvraft.rpc.auth.jwt_cache import JwtCache
+from kvraft.rpc.core import token_clock
 from kvraft.v1.message_pb2 import Message
 from tests.sim.cells import at_rest
 from tests.sim.cells.cluster import Cell, World

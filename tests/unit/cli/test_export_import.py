@@ -47,7 +47,15 @@ def test_prefix_is_exported_and_imported_through_a_pipe(run: Run, node: FakeNode
     ]
     node.keys.clear()
     answer = json.loads(run("import", "-", "-o", "json", stdin=exported.stdout_bytes).stdout)
-    assert answer == {"lines": 2, "stored": 2, "skipped": 0, "leased": 0, "expiring": 0, "dry_run": False}
+    assert answer == {
+        "lines": 2,
+        "stored": 2,
+        "skipped": 0,
+        "leased": 0,
+        "expiring": 0,
+        "expired": 0,
+        "dry_run": False,
+    }
     assert set(node.keys) == {b"a/1", b"a/\xff"}
 
 

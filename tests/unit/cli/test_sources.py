@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import time
 from collections.abc import Callable, Iterator
 from pathlib import Path
 
@@ -20,9 +21,10 @@ KEYS = {b"a": b"1", b"b\xff": b"\x00\x01", b"c": b"", b"ends": b"soon"}
 
 def _stored(served: Served) -> dict[bytes, tuple[bytes, float | None]]:
     """Values, and the TTL of each key that has one."""
+    now_s = served.node.node.wall_ms / 1_000
     with served.client() as client:
         return {
-            kv.key: (kv.value, client.lease.get(kv.lease_id).lease.ttl_s if kv.lease_id else None)
+            kv.key: (kv.value, kv.expire_time and kv.expire_time.timestamp() - now_s)
             for kv in client.kv.stream_range()
         }
 
@@ -32,7 +34,7 @@ def _assert_taken(served: Served) -> None:
     assert {key: value for key, (value, _) in stored.items()} == KEYS
     ends = {key: remaining_s for key, (_, remaining_s) in stored.items() if remaining_s is not None}
     assert ends.keys() == {b"ends"}
-    assert 9_000 < ends[b"ends"] <= 11_000
+    assert 9_900 < ends[b"ends"] <= 10_001
 
 
 def _between_batches(monkeypatch: pytest.MonkeyPatch, action: Callable[[], object]) -> None:
@@ -57,20 +59,20 @@ def _import_ttl(served: Served, days: float, *flags: str) -> int:
     return served.run("import", "-", *flags, stdin=line).exit_code
 
 
-@pytest.mark.parametrize("days", [340, 365, 366])
-def test_no_key_expires_early(served: Served, days: int) -> None:
+@pytest.mark.parametrize("days", [0.5, 366, 3_660])
+def test_no_key_expires_early(served: Served, days: float) -> None:
     _import_ttl(served, days)
-    assert days <= round(_stored(served)[b"k"][1] / 86_400, 2) <= 366
+    assert round(_stored(served)[b"k"][1] / 86_400, 2) == days
 
 
-def test_a_ttl_beyond_the_longest_lease_is_refused(served: Served) -> None:
-    assert _import_ttl(served, 400) == 2
+def test_a_ttl_beyond_the_limit_is_refused(served: Served) -> None:
+    assert _import_ttl(served, 4_000) == 2
     assert _stored(served) == {}
 
 
-@pytest.mark.parametrize(("policy", "days"), [("persist", None), ("cap", 366)])
+@pytest.mark.parametrize(("policy", "days"), [("persist", None), ("cap", 3_660)])
 def test_a_long_ttl_is_changed_on_request(served: Served, policy: str, days: int | None) -> None:
-    _import_ttl(served, 400, f"--long-ttl={policy}")
+    _import_ttl(served, 4_000, f"--long-ttl={policy}")
     ttl_s = _stored(served)[b"k"][1]
     assert (ttl_s and round(ttl_s / 86_400, 2)) == days
 
@@ -81,7 +83,20 @@ def test_an_exported_key_still_expires_after_its_import(served: Served) -> None:
     exported = served.run("export").stdout_bytes
     served.run("del", "k")
     served.run("import", "-", stdin=exported)
-    assert 590 <= _stored(served)[b"k"][1] <= 660
+    assert 590 <= _stored(served)[b"k"][1] <= 600
+
+
+@pytest.mark.parametrize("command", [["export"], ["ls", "-o", "json"]])
+def test_an_import_keeps_the_deadline_of_each_exported_key(served: Served, command: list[str]) -> None:
+    served.node.node.wall_ms = (int(time.time()) - 1_000) * 1_000
+    for key, ttl in (("ended", "15"), ("short", "1600"), ("long", "4600")):
+        served.run("put", key, "v", "--ttl", ttl)
+    exported = served.run(*command).stdout_bytes
+    served.run("del", "--prefix", "", "--yes")
+    served.node.node.wall_ms += 1_000_000
+    assert served.run("import", "-", stdin=exported).stdout == "2 keys stored, 0 skipped, 1 expired\n"
+    ttls_s = {key: ttl_s for key, (_, ttl_s) in _stored(served).items()}
+    assert ttls_s == pytest.approx({b"short": 600, b"long": 3_600}, abs=30)
 
 
 def test_a_listed_key_with_a_lease_becomes_permanent_only_on_request(served: Served) -> None:
@@ -151,6 +166,17 @@ def test_a_redis_key_that_expires_after_the_scan_is_skipped(
 
 
 @pytest.mark.needs("redis")
+def test_renewing_one_imported_session_renews_no_other(served: Served, tmp_path: Path) -> None:
+    with redis_server(tmp_path) as redis:
+        for number in range(100):
+            redis.set(f"session/{number}", "v", ex=120)
+        assert served.run("import", redis.url()).stdout == "100 keys stored, 0 skipped\n"
+    assert served.run("touch", "session/7", "--ttl", "1h").exit_code == 0
+    served.node.node.wall_ms += 120_000
+    assert _stored(served) == {b"session/7": (b"v", pytest.approx(3_480))}
+
+
+@pytest.mark.needs("redis")
 def test_forbidden_keys_and_other_databases_are_reported(served: Served, redis: RedisServer) -> None:
     redis.do("ACL", "SETUSER", "reader", "on", ">pw", "~[abc]*", "+@read")
     result = served.run("import", redis.url("reader:pw@"))
@@ -188,6 +214,7 @@ def test_redis_import_copies_strings_and_reports_other_types(served: Served, red
         "skipped": 1,
         "leased": 0,
         "expiring": 1,
+        "expired": 0,
         "dry_run": False,
     }
     _assert_taken(served)

@@ -20,9 +20,11 @@ from kvraft.machine.results import (
     DeleteResult,
     DoneResult,
     Failed,
+    IncrementResult,
     ListResult,
     PutResult,
     RegisterClientResult,
+    TouchResult,
 )
 from tests.unit.machine.plain_state import PlainState
 
@@ -312,6 +314,7 @@ records = st.builds(
     st.integers(0, 2**64 - 1),
     st.integers(0, 2**64 - 1),
     st.integers(0, 2**64 - 1),
+    st.integers(0, 2**64 - 1),
 )
 maybe_records = st.none() | records
 plain_results = st.one_of(
@@ -320,6 +323,8 @@ plain_results = st.one_of(
     st.builds(DeleteRangeResult, st.integers(0, 10_000), st.booleans()),
     st.builds(CompareAndSetResult, st.booleans(), maybe_records),
     st.builds(BatchWriteResult, st.lists(st.booleans(), max_size=5).map(tuple)),
+    st.builds(TouchResult, maybe_records),
+    st.builds(IncrementResult, st.integers(-(2**63), 2**63 - 1), st.integers(0, 2**64 - 1)),
     st.builds(RegisterClientResult, st.integers(0, 2**64 - 1)),
     st.just(DoneResult()),
     st.builds(

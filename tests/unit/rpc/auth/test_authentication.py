@@ -14,9 +14,9 @@ from kvraft.internal.v1 import row_pb2
 from kvraft.machine.users.core import keys
 from kvraft.rpc.admission.callers import Permissions
 from kvraft.rpc.admission.calls import Call, Calls
-from kvraft.rpc.auth import token_clock
 from kvraft.rpc.auth.authentication import Authority, Refused
 from kvraft.rpc.auth.permissions import Rights
+from kvraft.rpc.core import token_clock
 from kvraft.v1 import auth_pb2, kv_pb2
 from tests.unit.rpc.fake_node import FakeNode
 

@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from kvraft.rpc.auth import token_clock
+from kvraft.rpc.core import token_clock
 from kvraft.v1.session_pb2 import RegisterDeviceRequest, RemoveDeviceRequest
 from tests.unit.rpc.auth.test_end_users import NOW_S, signed
 from tests.unit.rpc.auth.test_issuers import refusal, wait

@@ -24,9 +24,10 @@ from kvraft.machine import features
 from kvraft.machine.restored_state import begin_anew
 from kvraft.machine.users.core import keys
 from kvraft.rpc.admission.callers import Refused
-from kvraft.rpc.auth import authentication, jwks, token_clock
+from kvraft.rpc.auth import authentication, jwks
 from kvraft.rpc.auth.authentication import Authority
 from kvraft.rpc.auth.end_users import EndUser
+from kvraft.rpc.core import token_clock
 from kvraft.v1 import (
     auth_pb2,
     client_pb2,

@@ -16,8 +16,8 @@ from kvraft.commands.init.secrets import generate
 from kvraft.machine import features
 from kvraft.machine.restored_state import begin_anew
 from kvraft.machine.users.core import keys
-from kvraft.rpc.auth import token_clock
 from kvraft.rpc.auth.auth_alarms import AuthAlarms
+from kvraft.rpc.core import token_clock
 from kvraft.server import initial_auth
 from kvraft.v1 import auth_pb2, cluster_pb2, session_pb2
 from tests.unit.cli.served import serving

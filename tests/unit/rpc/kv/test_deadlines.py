@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from kvraft.api.errors import no_space_to_commit
-from kvraft.rpc.kv import deadlines
+from kvraft.rpc.core import token_clock
 from kvraft.v1 import common_pb2, kv_pb2, pipeline_pb2
 from tests.unit.rpc.conftest import Failed
 
@@ -47,7 +47,7 @@ def node(service, monkeypatch):
     """A follower with the key `a`, which expires after a second, and the permanent key `b`."""
     node = service.node
     node.wall_ms = START_MS
-    monkeypatch.setattr(deadlines, "wall_clock_ms", lambda: node.wall_ms)
+    monkeypatch.setattr(token_clock, "wall_clock_ms", lambda: node.wall_ms)
     service.call(service.kv.Put, kv_pb2.PutRequest(key=b"a", value=b"v", ttl=SECOND))
     service.call(service.kv.Put, kv_pb2.PutRequest(key=b"b"))
     node.log.clear()
@@ -70,7 +70,7 @@ def test_a_key_is_read_until_its_deadline(service, node, read, consistency):
 
 @READS
 def test_a_follower_with_a_fast_clock_hides_no_key_early(service, node, read, monkeypatch):
-    monkeypatch.setattr(deadlines, "wall_clock_ms", lambda: START_MS + 3_600_000)
+    monkeypatch.setattr(token_clock, "wall_clock_ms", lambda: START_MS + 3_600_000)
     monkeypatch.setattr(node, "time_ms", lambda: START_MS + 3_600_000)
     assert read(service) == [b"a", b"b"]
 

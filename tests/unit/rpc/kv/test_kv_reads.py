@@ -186,12 +186,12 @@ def test_a_slice_passes_a_bounded_number_of_deleted_rows(reverse: bool) -> None:
     state = LayeredState(MemoryEngine(), configuration=Configuration.of([1]))
     row_keys = [kv_key(b"%04d" % number) for number in range(2_002)]
     for row_key in row_keys:
-        state.put(row_key, b"row", None)
+        state.put(row_key, bytes(40), None)
     state.mark_applied(1, 1)
     state.flush_now()
     for row_key in row_keys[1:-1]:
-        state.delete(row_key, b"row")
-    slices = Slices(state, Bounds(b"", b""), reverse=reverse)
+        state.delete(row_key, bytes(40))
+    slices = Slices(state, Bounds(b"", b""), 0, reverse=reverse)
     taken = [slices.take()]
     with closing(state.view()) as view:
         slices.continue_in(view)

@@ -323,7 +323,9 @@ def _parameters(message: Message, prefix: str = "") -> list[tuple[str, Any]]:
     found = []
     for field, value in message.ListFields():
         for item in value if field.is_repeated else [value]:
-            if isinstance(item, Message):
+            if hasattr(item, "ToJsonString"):
+                found.append((prefix + field.name, item.ToJsonString()))
+            elif isinstance(item, Message):
                 found += _parameters(item, f"{prefix}{field.name}.")
             else:
                 found.append((prefix + field.name, "true" if item is True else item))

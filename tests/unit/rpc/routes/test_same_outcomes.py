@@ -17,9 +17,10 @@ from kvraft.api.reasons import Reason
 from kvraft.client import Client
 from kvraft.gateway.hook import refused_sends
 from kvraft.machine.users.queues import queues
-from kvraft.rpc.auth import logout, token_clock
+from kvraft.rpc.auth import logout
 from kvraft.rpc.batching.unary_batches import UnaryBatches
 from kvraft.rpc.commands.writes import COMMANDS
+from kvraft.rpc.core import token_clock
 from kvraft.rpc.kv import kv_responses
 from kvraft.rpc.registry import client_services
 from kvraft.v1.kv_pb2 import PutRequest
