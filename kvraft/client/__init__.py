@@ -91,6 +91,7 @@ _NAMES = {
     ),
     "grants": ("Access", "Grant", "Resource", "Users"),
     "kv.compare": ("Compare",),
+    "kv.follow": ("KeySnapshot",),
     "kv.keys": ("KeyRange",),
     "kv.operations": ("Delete", "DeleteRange", "Get", "Put", "Range"),
     "kv.range_stream": ("RangeStream",),

@@ -41,6 +41,7 @@ from kvraft.client.grants import Grant as Grant
 from kvraft.client.grants import Resource as Resource
 from kvraft.client.grants import Users as Users
 from kvraft.client.kv.compare import Compare as Compare
+from kvraft.client.kv.follow import KeySnapshot as KeySnapshot
 from kvraft.client.kv.keys import KeyRange as KeyRange
 from kvraft.client.kv.operations import Delete as Delete
 from kvraft.client.kv.operations import DeleteRange as DeleteRange
@@ -419,6 +420,7 @@ __all__ = [
     "Keep",
     "KeepAliveResult",
     "KeyRange",
+    "KeySnapshot",
     "KeyValue",
     "KvraftError",
     "LINEARIZABLE",

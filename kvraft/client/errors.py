@@ -32,6 +32,9 @@ class KvraftError(Copyable):
     reason: str
     """Machine-readable cause: a server reason (such as NO_LEADER), a client reason (CONNECT_FAILED,
     CONNECTION_LOST, MESSAGE_TOO_LARGE), or else the name of the gRPC status code."""
+    resume_revision: int = 0
+    """If the error ended a watch, the first revision that it has not delivered. Otherwise 0, as for a watch
+    without a start revision that never reached a node."""
 
     def __init__(self, message: str, *, reason: str = "", applied: Applied = "unknown") -> None:
         super().__init__(message)
@@ -92,7 +95,7 @@ class ResourceExhausted(KvraftError):
 
 
 class Compacted(KvraftError):
-    """A watch cannot start or resume because every node has compacted the revision it needs."""
+    """A watch cannot start or resume because every reachable node has compacted the revision it needs."""
 
     oldest_revision: int
     """Oldest revision from which a watch can start on any node."""

@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 import shlex
-from typing import TYPE_CHECKING, Any
+from collections.abc import Iterator
+from typing import TYPE_CHECKING, Any, NamedTuple
 
 import click
 
@@ -18,16 +19,31 @@ from kvctl.process import children
 from kvctl.settings import Command, Settings, pass_settings
 
 if TYPE_CHECKING:
-    from kvraft.client import Event, KeyRange
+    from kvraft.client import EventBatch, KeyRange, KeySnapshot, KeyValue
 
 VARIABLE_BYTES_MAX = 64 << 10
 """A longer key or value is not given to the command as a variable: the kernel refuses it at 128 KiB."""
+
+
+class _Change(NamedTuple):
+    """One line of output, or one run of the command."""
+
+    revision: int
+    kind: str
+    key: bytes
+    value: bytes
+    details: dict[str, Any]
+    """The other members of its JSON object."""
+    previous: KeyValue | None = None
 
 
 @click.command(cls=Command)
 @click.argument("key", type=BYTES)
 @click.option(
     "--prefix", is_flag=True, help="Watch every key that starts with KEY. An empty KEY ('') matches all keys."
+)
+@click.option(
+    "--snapshot", is_flag=True, help="Begin with the current values, and outlast outages and compaction."
 )
 @click.option(
     "--start-revision",
@@ -48,6 +64,7 @@ def watch(
     *,
     key: str,
     prefix: bool,
+    snapshot: bool,
     start_revision: int | None,
     previous: bool,
     command: str | None,
@@ -58,6 +75,10 @@ def watch(
     fails over to another node without missing or repeating changes. Exits with code 5 (COMPACTED) if the
     start revision is no longer retained.
 
+    With --snapshot, a SNAPSHOT line comes first, and again whenever changes have been compacted: discard all
+    known keys. Its value is the number of PUT lines that follow with the current values. With
+    --start-revision, the first snapshot is skipped if that revision is retained.
+
     The --exec command runs without a shell and receives the raw value on stdin. Its environment contains
     KVRAFT_WATCH_REVISION, KVRAFT_WATCH_EVENT_TYPE, KVRAFT_WATCH_KEY, KVRAFT_WATCH_VALUE and, with --previous,
     KVRAFT_WATCH_PREVIOUS_VALUE. These are escaped (hexadecimal with --hex) and omitted above 64 KiB.
@@ -67,18 +88,37 @@ def watch(
 
     \b
     kvctl watch greeting
+    kvctl watch --prefix users/ --snapshot
     kvctl watch --prefix users/ --start-revision 42 -o json
     kvctl watch --prefix flags/ --exec './reload --quick'
     """
+    from kvraft.client import DeadlineExceeded, KeySnapshot, Unavailable
+
+    if snapshot and previous:
+        raise click.UsageError("--snapshot and --previous are mutually exclusive")
     arguments = None if command is None else split_exec(command)
-    keys = _keys(settings, key, prefix=prefix)
+    keys, start = _keys(settings, key, prefix=prefix), start_revision or 0
     with connect(settings) as client:
-        for event in client.kv.watch(keys, start_revision=start_revision or 0, previous=previous):
-            if arguments is not None:
-                _run(arguments, event, settings)
-            else:
-                text = _line(event, settings, previous=previous)
-                show(settings, _object(event, previous=previous), text)
+        updates = (
+            client.kv.follow(keys, start_revision=start)
+            if snapshot
+            else client.kv.watch(keys, start_revision=start, previous=previous).batches()
+        )
+        try:
+            for update in updates:
+                is_snapshot = isinstance(update, KeySnapshot)
+                resume = (
+                    "without --start-revision" if is_snapshot else f"with --start-revision {update.revision}"
+                )
+                for change in _changes(update):
+                    if arguments is None:
+                        _print(change, settings, previous=previous)
+                    else:
+                        _run(arguments, change, settings, resume)
+        except (Unavailable, DeadlineExceeded) as error:
+            if error.resume_revision:
+                error.add_note(f"Resume with --start-revision {error.resume_revision}.")
+            raise
 
 
 def _keys(settings: Settings, key: str, *, prefix: bool) -> KeyRange:
@@ -92,39 +132,49 @@ def _keys(settings: Settings, key: str, *, prefix: bool) -> KeyRange:
     return KeyRange.single(wanted)
 
 
-def _line(event: Event, settings: Settings, *, previous: bool) -> str:
-    cells = [event.kv.key, event.kv.value]
+def _changes(update: KeySnapshot | EventBatch) -> Iterator[_Change]:
+    from kvraft.client import KeySnapshot
+
+    revision = update.revision
+    if isinstance(update, KeySnapshot):
+        yield _Change(revision, "SNAPSHOT", b"", b"%d" % len(update.kvs), {"count": len(update.kvs)})
+        for kv in update.kvs:
+            yield _Change(revision, "PUT", kv.key, kv.value, {"kv": kv})
+        return
+    for event in update.events:
+        shown = {"key": event.kv.key, "mod_revision": revision} if event.kind == "DELETE" else event.kv
+        yield _Change(revision, str(event.kind), event.kv.key, event.kv.value, {"kv": shown}, event.previous)
+
+
+def _print(change: _Change, settings: Settings, *, previous: bool) -> None:
+    cells = [change.key, change.value]
+    members = {"revision": change.revision, "kind": change.kind, **change.details}
     if previous:
-        cells.append(b"" if event.previous is None else event.previous.value)
+        cells.append(b"" if change.previous is None else change.previous.value)
+        members["previous"] = change.previous
     texts = [to_cell(cell, hexadecimal=settings.hex) for cell in cells]
-    return "\t".join([str(event.revision), event.kind, *texts])
+    show(settings, members, "\t".join([str(change.revision), change.kind, *texts]))
 
 
-def _object(event: Event, *, previous: bool) -> dict[str, Any]:
-    kv = {"key": event.kv.key, "mod_revision": event.revision} if event.kind == "DELETE" else event.kv
-    before = {"previous": event.previous} if previous else {}
-    return {"revision": event.revision, "kind": event.kind, "kv": kv, **before}
-
-
-def _run(arguments: list[str], event: Event, settings: Settings) -> None:
+def _run(arguments: list[str], change: _Change, settings: Settings, resume: str) -> None:
+    """Runs the command for one change. `resume` says how to start kvctl again if the command fails."""
     variables = {
-        "KVRAFT_WATCH_REVISION": str(event.revision),
-        "KVRAFT_WATCH_EVENT_TYPE": str(event.kind),
-        "KVRAFT_WATCH_KEY": to_cell(event.kv.key, hexadecimal=settings.hex),
-        "KVRAFT_WATCH_VALUE": to_cell(event.kv.value, hexadecimal=settings.hex),
+        "KVRAFT_WATCH_REVISION": str(change.revision),
+        "KVRAFT_WATCH_EVENT_TYPE": change.kind,
+        "KVRAFT_WATCH_KEY": to_cell(change.key, hexadecimal=settings.hex),
+        "KVRAFT_WATCH_VALUE": to_cell(change.value, hexadecimal=settings.hex),
     }
-    if event.previous is not None:
-        before = to_cell(event.previous.value, hexadecimal=settings.hex)
+    if change.previous is not None:
+        before = to_cell(change.previous.value, hexadecimal=settings.hex)
         variables["KVRAFT_WATCH_PREVIOUS_VALUE"] = before
     small = {name: text for name, text in variables.items() if len(text.encode()) <= VARIABLE_BYTES_MAX}
-    outcome = children.run(arguments, small, stdin=event.kv.value)
+    outcome = children.run(arguments, small, stdin=change.value)
     if outcome.signals:
         click.get_current_context().exit(outcome.exit_code)
     if code := outcome.exit_code:
         raise Failure(
-            f"{shlex.join(arguments)} exited with code {code} at revision {event.revision}; resume with "
-            f"--start-revision {event.revision}",
+            f"{shlex.join(arguments)} exited with code {code} at revision {change.revision}; resume {resume}",
             exit_code=ExitCode.COMMAND_FAILED,
             reason="COMMAND_FAILED",
-            revision=event.revision,
+            revision=change.revision,
         )

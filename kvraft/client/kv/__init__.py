@@ -7,4 +7,5 @@ operations           operations for batches and transactions
 compare, txn         conditions and transactions
 range_stream         streaming range reads
 watch                watches on keys
+follow               a snapshot of a range, and then its changes
 """

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import AsyncGenerator, Sequence
 from typing import TYPE_CHECKING
 
 from kvraft.client.arguments import checked
@@ -16,6 +16,7 @@ from kvraft.v1 import kv_pb2, pipeline_pb2
 
 if TYPE_CHECKING:
     from kvraft.client.kv.compare import Compare
+    from kvraft.client.kv.follow import KeySnapshot
     from kvraft.client.kv.operations import Delete, Put
     from kvraft.client.kv.range_stream import RangeStream
     from kvraft.client.kv.results import (
@@ -27,7 +28,7 @@ if TYPE_CHECKING:
         RangePage,
     )
     from kvraft.client.kv.txn import TxnOperation, TxnResult
-    from kvraft.client.kv.watch import EventKind, Watch
+    from kvraft.client.kv.watch import EventBatch, EventKind, Watch
 
 _GET = Method("/kvraft.v1.KvService/Get", kv_pb2.GetResponse.FromString)
 _RANGE = Method("/kvraft.v1.KvService/Range", kv_pb2.RangeResponse.FromString)
@@ -175,6 +176,19 @@ class Kv:
             previous=previous,
             exclude=tuple(exclude),
         )
+
+    def follow(
+        self, keys: KeyRange | bytes, *, start_revision: int = 0
+    ) -> AsyncGenerator[KeySnapshot | EventBatch, None]:
+        """Yields a snapshot of a key or range, and then its changes, indefinitely. If changes have been
+        compacted, it yields a new snapshot instead. `start_revision`, the `resume_revision` of an earlier
+        item, skips the first snapshot. A batch can delete a key that the snapshot lacks.
+
+        Once it has reached the cluster, it retries through any outage or overload, and logs a warning."""
+        from kvraft.client.kv.follow import follow_keys
+
+        wanted = KeyRange.single(keys) if isinstance(keys, bytes) else keys
+        return follow_keys(self, self._failover, wanted, start_revision)
 
     async def compare_and_set(
         self, key: bytes, value: bytes, *, expected_revision: int, lease_id: int = 0

@@ -17,7 +17,7 @@ from kvraft.client.wire.method import Method
 from kvraft.client.wire.status import error_of_attempt
 from kvraft.v1 import kv_pb2
 
-_STREAM_RANGE = Method("/kvraft.v1.KvService/StreamRange", kv_pb2.StreamRangeResponse.FromString)
+STREAM_RANGE = Method("/kvraft.v1.KvService/StreamRange", kv_pb2.StreamRangeResponse.FromString)
 
 
 @dataclass(frozen=True, slots=True)
@@ -53,7 +53,7 @@ class RangeStream:
         attempts = self._failover.attempts()
         while True:
             endpoint = await attempts.next()
-            call = endpoint.stream(_STREAM_RANGE, rest._request())
+            call = endpoint.stream(STREAM_RANGE, rest._request())
             try:
                 while True:
                     # Cancels the call only when a node hangs, which ends this stream anyway.
@@ -69,7 +69,7 @@ class RangeStream:
                         rest = left
                         attempts.succeeded()
             except grpc.aio.AioRpcError as status:
-                attempts.failed(error_of_attempt(status, _STREAM_RANGE, endpoint.address))
+                attempts.failed(error_of_attempt(status, STREAM_RANGE, endpoint.address))
             finally:
                 call.cancel()
 

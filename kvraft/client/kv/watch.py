@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import AsyncGenerator, AsyncIterator, Iterator
+from collections.abc import AsyncGenerator, AsyncIterator, Iterator, MutableMapping
 from contextlib import aclosing
 from dataclasses import KW_ONLY, dataclass, field
 from enum import StrEnum
@@ -69,6 +69,14 @@ class EventBatch:
         """The `start_revision` that resumes a watch after this batch."""
         return self.revision + 1
 
+    def apply_to(self, cache: MutableMapping[bytes, bytes]) -> None:
+        """Applies the changes to a mapping from keys to values. A deleted key need not be in it."""
+        for event in self.events:
+            if event.kind is EventKind.PUT:
+                cache[event.kv.key] = event.kv.value
+            else:
+                cache.pop(event.kv.key, None)
+
 
 @dataclass(frozen=True, slots=True)
 class Watch:
@@ -78,8 +86,9 @@ class Watch:
     the last delivered revision, waiting for the new node to catch up if necessary. Without `start_revision`,
     it starts with the next change on the first node that it reaches.
 
-    Raises Compacted if no node retains the required history, or another KvraftError if no node is available
-    for `timeout_s`. To resume after an error, start a new watch at the last delivered revision + 1.
+    Raises Compacted if no reachable node retains the required history, or another KvraftError if no node is
+    available for `timeout_s`. To resume after the latter, start a new watch at the error's `resume_revision`.
+    `Kv.follow` handles both.
     """
 
     _failover: Failover = field(repr=False)
@@ -103,7 +112,7 @@ class Watch:
 
 
 class KeyFeed(Feed[kv_pb2.WatchResponse, Event]):
-    """What a `Watch` follows."""
+    """The request and the position of a `Watch`."""
 
     __slots__ = ("_watch",)
 
@@ -124,7 +133,7 @@ class KeyFeed(Feed[kv_pb2.WatchResponse, Event]):
         return error_of_cancellation(response.canceled, endpoint) if response.HasField("canceled") else None
 
     async def _requests(self) -> AsyncIterator[kv_pb2.WatchRequest]:
-        """Nothing is asked for but the watch, so the stream's own direction ends with it."""
+        """Yields the only request of the stream, which creates the watch."""
         watch = self._watch
         yield kv_pb2.WatchRequest(
             create=kv_pb2.WatchCreate(

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Concatenate, ParamSpec, TypeVar
 
 from kvraft.client.kv.keyspace import Kv
 from kvraft.client.sync.blocking import Blocking, BlockingMethod, blocking
-from kvraft.client.sync.iterating import blocking_stream
+from kvraft.client.sync.iterating import blocking_iteration, blocking_stream
 
 if TYPE_CHECKING:
     from kvraft.client.kv.watch import Watch
@@ -43,6 +43,7 @@ class SyncKv(Blocking[Kv]):
     count = blocking(Kv.count)
     stream_range = blocking_stream(Kv.stream_range)
     watch = blocking_watch(Kv.watch)
+    follow = blocking_iteration(Kv.follow)
     compare_and_set = blocking(Kv.compare_and_set)
     compare_and_delete = blocking(Kv.compare_and_delete)
     batch_write = blocking(Kv.batch_write)

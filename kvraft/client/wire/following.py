@@ -14,7 +14,7 @@ from typing import ClassVar, Generic, Protocol, TypeVar
 import grpc
 from google.protobuf.message import Message
 
-from kvraft.client.errors import Compacted, KvraftError, Unavailable
+from kvraft.client.errors import Compacted, DeadlineExceeded, KvraftError, Unavailable
 from kvraft.client.wire.attempts import Attempts
 from kvraft.client.wire.endpoint import Endpoint, answer
 from kvraft.client.wire.failover import Failover
@@ -108,13 +108,17 @@ async def follow(
 ) -> AsyncGenerator[tuple[int, tuple[ChangeT, ...]], None]:
     """Yields each revision once and in order, across failovers. `attempts`: those of `failover`, if their
     timeout is already running. Raises KvraftError."""
-    async with aclosing(responses(failover, feed, attempts or failover.attempts())) as received:
-        async for response, is_first in received:
-            if is_first:
-                feed.begin(response)
-            else:
-                for whole in feed.take(response):
-                    yield whole
+    try:
+        async with aclosing(responses(failover, feed, attempts or failover.attempts())) as received:
+            async for response, is_first in received:
+                if is_first:
+                    feed.begin(response)
+                else:
+                    for whole in feed.take(response):
+                        yield whole
+    except KvraftError as error:
+        error.resume_revision = feed.position
+        raise
 
 
 async def responses(
@@ -123,7 +127,12 @@ async def responses(
     """Yields each response, and whether it is the first of a stream. Raises KvraftError."""
     compacted: dict[str, int] = {}
     while True:
-        endpoint = await attempts.next()
+        try:
+            endpoint = await attempts.next()
+        except (Unavailable, DeadlineExceeded, Compacted):
+            if compacted:  # the other nodes are down, and a caller who waited for them would miss changes
+                raise _compacted(feed, min(compacted.values())) from None
+            raise
         call = feed.open(endpoint)
         error: KvraftError | None
         began = follows = has_followed = False
@@ -172,7 +181,7 @@ def _unavailable(
 
 def _compacted(feed: Source[ResponseT], oldest_revision: int) -> Compacted:
     return Compacted(
-        "The revision that the watch needs has been compacted on every node [COMPACTED]. "
+        "The revision that the watch needs has been compacted on every reachable node [COMPACTED]. "
         f"{feed.read_again}, then watch from the response's revision + 1. The oldest available "
         f"revision is {oldest_revision}.",
         oldest_revision=oldest_revision,

@@ -240,7 +240,7 @@ class _KvServicer(_Servicer, kv_pb2_grpc.KvServiceServicer):
             found = [_without_value(kv) for kv in found]
         header = self._node.header()
         size = self._node.page_size
-        for number, first in enumerate(range(0, len(found), size)):
+        for number, first in enumerate(range(0, len(found) or 1, size)):  # the first page may be empty
             if later and number == later.after_pages:
                 _abort(context, later)
             if f"StreamRange page {number}" in self._node.hanging:

@@ -132,3 +132,32 @@ def test_ctrl_c_ends_a_watch_quietly(server: FakeServer, node: FakeNode) -> None
         process.send_signal(signal.SIGINT)
         assert process.communicate(timeout=30)[1] == b""
     assert process.returncode == 130
+
+
+def test_snapshot_precedes_the_changes_and_follows_a_compaction(run: Run, node: FakeNode) -> None:
+    node.put(b"a", b"old")
+    changes(node, end("COMPACTED"))
+    node.watches.append([end()])
+    snapshot = f"{node.revision}\tSNAPSHOT\t\t1\n{node.revision}\tPUT\ta\told\n"
+    result = run("watch", "a", "--snapshot")
+    assert result.stdout == snapshot + "8\tPUT\ta\tnew\n9\tDELETE\tb\\xff\t\n" + snapshot
+
+
+def test_an_empty_snapshot_is_announced_in_json(run: Run, node: FakeNode) -> None:
+    node.watches.append([end()])
+    printed = json.loads(run("watch", "a", "--snapshot", "-o", "json").stdout)
+    assert printed == {"revision": node.revision, "kind": "SNAPSHOT", "count": 0}
+
+
+def test_a_command_that_fails_in_a_snapshot_needs_a_new_one(run: Run, node: FakeNode) -> None:
+    command = shlex.join([sys.executable, "-Sc", "raise SystemExit(1)"])
+    assert "resume without --start-revision" in run("watch", "a", "--snapshot", "--exec", command).stderr
+
+
+def test_a_snapshot_has_no_previous_values(run: Run) -> None:
+    assert "mutually exclusive" in run("watch", "a", "--snapshot", "--previous").stderr
+
+
+def test_an_outage_prints_the_revision_to_resume_from(run: Run, node: FakeNode) -> None:
+    node.watches += [[CREATED], *[[]] * 1_000]
+    assert "Resume with --start-revision 10." in run("--timeout", "0.5s", "watch", "a").stderr

@@ -226,3 +226,19 @@ def test_sync_client_iterates_over_a_watch(server: FakeServer, node: FakeNode) -
         batches = client.kv.watch(KeyRange()).batches()
         assert [len(next(batches).events), len(next(batches).events)] == [2, 1]
         batches.close()
+
+
+def test_an_outage_before_the_first_event_reports_where_to_resume(server: FakeServer, node: FakeNode) -> None:
+    node.watches += [[created(41)], *[[]] * 1_000]
+    with pytest.raises(Unavailable) as error:
+        watch(server.endpoint, 1, timeout_s=0.5)
+    assert error.value.resume_revision == 42
+
+
+def test_compaction_is_reported_while_another_node_is_down(pair: Pair) -> None:
+    first, second = pair
+    first.node.watches += [[canceled("COMPACTED", oldest_revision=50)]] * 1_000
+    second.node.fail("Watch", Failure(code=grpc.StatusCode.UNAVAILABLE, reason="SHUTTING_DOWN"), times=1_000)
+    with pytest.raises(Compacted) as error:
+        watch(endpoints(first, second), 1, start_revision=7, timeout_s=0.5)
+    assert error.value.oldest_revision == 50
