@@ -2,16 +2,21 @@
 
 from __future__ import annotations
 
+import fcntl
 import shutil
-from collections.abc import Iterator
+import signal
+from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
+from typing import IO
 
-from tests.deploy.machines.machine import SHARE, Machine
+from tests.deploy.lab.commands import eventually
+from tests.deploy.machines.machine import PATIENCE_S, SHARE, Machine
 
 BACKUPS = SHARE / "backups"
 GROUP_ID = 7001
 """Of the group that backups.md creates."""
 _OFF, _HUNG = SHARE / "off", SHARE / "hung"
+_MARKER = BACKUPS / ".chat.location"
 _USUAL = "/mnt/backups"
 _MOUNT_POINT = "$(awk '$3 == \"nas\" { print $2 }' /etc/fstab)"
 _MOUNT_HELPER = """#!/bin/sh
@@ -46,11 +51,34 @@ def refusing_mounts() -> Iterator[None]:
 
 @contextmanager
 def hanging(*machines: Machine) -> Iterator[None]:
-    """Every access blocks, as on a hard NFS mount, and so does a new mount."""
+    """Every access blocks, as on a hard NFS mount, and so does a new mount.
+
+    At least one node is left with a call that SIGKILL does not end. With NFS, that is a write whose pages are
+    on their way to the server. With FUSE, it is any request that the daemon has already read.
+    """
     _HUNG.touch()
-    for each in machines:
-        each.console(f"systemctl kill --signal=STOP {_MOUNT_POINT}")
+    *others, last = machines
+    with _MARKER.open("rb") as marker:
+        # A lease holds up the daemon that opens the marker for a node's next check.
+        fcntl.fcntl(marker, fcntl.F_SETSIG, signal.SIGURG)  # ignored, unlike SIGIO
+        eventually(lambda: _take_lease(marker), PATIENCE_S)
+        _signal_daemons("STOP", others)
+        eventually(lambda: fcntl.fcntl(marker, fcntl.F_GETLEASE) != fcntl.F_WRLCK, PATIENCE_S)
+        _signal_daemons("STOP", [last])
     yield
     _HUNG.unlink()
+    _signal_daemons("CONT", machines)
+
+
+def _take_lease(file: IO[bytes]) -> bool:
+    """Returns False while another process has the file open."""
+    try:
+        fcntl.fcntl(file, fcntl.F_SETLEASE, fcntl.F_WRLCK)
+    except BlockingIOError:
+        return False
+    return True
+
+
+def _signal_daemons(name: str, machines: Sequence[Machine]) -> None:
     for each in machines:
-        each.console(f"systemctl kill --signal=CONT {_MOUNT_POINT}")
+        each.console(f"systemctl kill --signal={name} {_MOUNT_POINT}")

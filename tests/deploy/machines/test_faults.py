@@ -57,6 +57,8 @@ def test_nodes_stop_start_and_boot_while_their_mount_hangs(deployment: Deploymen
                 await_storage_alarm(deployment)
                 operator.type("echo '# changed while the storage hangs' | tee -a chat/node*/kvraft.toml")
                 assert "/mnt/backups" in operator.type("kvraft apply chat")
+                journals = (each.console("journalctl --unit kvraft --output cat") for each in machines)
+                assert any("still around after final SIGKILL" in each for each in journals)
             with load.phase("a power cut of two nodes with a hung file server"):
                 for each in machines[:2]:
                     each.cut_power()

@@ -128,8 +128,12 @@ def restart(system: System, unit: str, build: str) -> str | None:
 
 
 def stop(system: System, unit: str) -> None:
-    """Returns when the unit has stopped."""
-    system.output("systemctl", "stop", unit)
+    """Returns when the unit has stopped, or systemd has given up on its processes.
+
+    Only the unit limits the wait. A write to a hung mount survives SIGKILL, and systemd then takes four times
+    `TimeoutStopSec`. A node has released its ports and its data by then, so it can start again.
+    """
+    system.output("systemctl", "stop", unit, timeout_s=None)
 
 
 def start(system: System, unit: str) -> None:
@@ -139,8 +143,8 @@ def start(system: System, unit: str) -> None:
 
 
 def disable(system: System, unit: str) -> None:
-    """Also stops it."""
-    system.output("systemctl", "disable", "--now", unit)
+    """Keeps the unit from starting at boot, and stops it with the same wait as `stop`."""
+    system.output("systemctl", "disable", "--now", unit, timeout_s=None)
     system.run(["systemctl", "reset-failed", unit])
 
 

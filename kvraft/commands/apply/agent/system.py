@@ -70,7 +70,7 @@ class System:
             output.seek(0)
             return code, output.read().decode(errors="replace").strip()
 
-    def output(self, *command: str | Path, timeout_s: float = _TIMEOUT_S) -> str:
+    def output(self, *command: str | Path, timeout_s: float | None = _TIMEOUT_S) -> str:
         """Returns the output of a program that must succeed."""
         code, printed = self.run(command, timeout_s=timeout_s)
         if code:

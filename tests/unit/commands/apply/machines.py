@@ -146,9 +146,17 @@ class _Session(System):
         self._machine = machine
 
     def run(
-        self, command: Sequence[str | Path], variables: Mapping[str, str] | None = None, timeout_s: float = 0
+        self,
+        command: Sequence[str | Path],
+        variables: Mapping[str, str] | None = None,
+        timeout_s: float | None = 0,
     ) -> tuple[int, str]:
-        return self._machine.execute(list(map(str, command)), variables or {})
+        words = list(map(str, command))
+        result = self._machine.execute(words, variables or {})  # systemd completes a job that nobody awaits
+        stops = words[:2] == ["systemctl", "stop"] or words[:3] == ["systemctl", "disable", "--now"]
+        if stops and timeout_s is not None and timeout_s < self._machine.stop_s:
+            raise MachineError(f"`{shlex.join(words)}` did not finish within {timeout_s:g} s")
+        return result
 
     def set_owner(self, path: Path, user: str) -> None:
         if user not in self._machine.users:
@@ -190,6 +198,8 @@ class Machine(System):
         self.broken: dict[str, tuple[int, str]] = {}
         """The results of the commands that contain these texts."""
         self.hung_mounts: set[str] = set()
+        self.stop_s = 0.0
+        """How long systemd takes to stop a unit."""
         self.crashes = False
 
     def execute(self, words: list[str], variables: Mapping[str, str]) -> tuple[int, str]:

@@ -8,6 +8,8 @@ from dataclasses import dataclass
 from pathlib import Path
 
 START_S, RESTART_S = 1.0, 2.0
+UNKILLABLE_STOP_S = 4 * 45.0
+"""systemd sends SIGTERM and SIGKILL twice, and waits for the node's `TimeoutStopSec` after each."""
 EXIT_USAGE, EXIT_UNAVAILABLE = 2, 3
 """The units are not restarted after the first code."""
 

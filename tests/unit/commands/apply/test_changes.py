@@ -20,6 +20,7 @@ from kvraft.commands.init.deployment import Address, Node
 from kvraft.tls.authority import Authorities
 from kvraft.version import __version__
 from tests.unit.commands.apply.machines import Network
+from tests.unit.commands.apply.systemd import UNKILLABLE_STOP_S
 from tests.unit.commands.apply.workstation import GATEWAY, NODES, Workstation, kvraft
 
 QUIET = 'log_level = "warning"'
@@ -305,6 +306,13 @@ def test_hung_storage_is_reported_although_a_restart_ends_its_alarm(
     assert warnings == [
         f"node2 ({NODES[1]}): warning: /mnt/backups does not respond; check its mount and its file server"
     ]
+    assert sorted(network.starts) == NODES
+
+
+def test_a_node_that_survives_sigkill_is_restarted(installed: Workstation, network: Network) -> None:
+    installed.append("node*/kvraft.toml", QUIET)
+    network[NODES[1]].stop_s = UNKILLABLE_STOP_S
+    installed.apply()
     assert sorted(network.starts) == NODES
 
 

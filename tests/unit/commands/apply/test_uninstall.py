@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 
 from tests.unit.commands.apply.machines import Network
+from tests.unit.commands.apply.systemd import UNKILLABLE_STOP_S
 from tests.unit.commands.apply.workstation import GATEWAY, NODES, Workstation
 
 
@@ -20,6 +21,12 @@ def test_the_data_stays_and_the_cluster_can_return(installed: Workstation, netwo
     assert installed.apply("--uninstall").endswith("Nothing to change.\n")
     installed.apply()
     assert network.healthy() == {1, 2, 3}
+
+
+def test_a_node_that_survives_sigkill_is_uninstalled(installed: Workstation, network: Network) -> None:
+    network[NODES[1]].stop_s = UNKILLABLE_STOP_S
+    installed.apply("--uninstall")
+    assert os.listdir(network[NODES[1]].path("/opt")) == []
 
 
 def test_data_is_deleted_only_on_request_and_its_disk_stays(installed: Workstation, network: Network) -> None:
