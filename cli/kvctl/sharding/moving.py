@@ -52,20 +52,27 @@ safety_options = combined(
 )
 
 
-class Mover(ExitStack):
+class Mover:
     """Applies moves, with at most one queued for each source, so that an interrupted run stops soon."""
 
     def __init__(
         self, settings: Settings, client: SyncClient, *, max_retries: int, ignore_alarms: bool
     ) -> None:
-        super().__init__()
         self._settings = settings
         self._client = client
         self._max_retries = max_retries
         self._ignore_alarms = ignore_alarms
+        self._connections = ExitStack()
         self._clients: dict[Cell, SyncClient] = {}
         self._checked_s = float("-inf")
         self._has_changed = False
+
+    def __enter__(self) -> Mover:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        """Closes the cells' connections. They do not get the error, or they would blame their endpoints."""
+        self._connections.close()
 
     def check_health(self, shard_map: ShardMap, moves: Sequence[PlannedMove]) -> None:
         """Raises Failure if a cell is unreachable or has an alarm. Does nothing if it ran recently.
@@ -128,7 +135,7 @@ class Mover(ExitStack):
         from kvraft.client import KvraftError
 
         if cell not in self._clients:
-            self._clients[cell] = self.enter_context(connect_cell(self._settings, cell))
+            self._clients[cell] = self._connections.enter_context(connect_cell(self._settings, cell))
         try:
             alarms = self._clients[cell].cluster.alarms()
         except KvraftError as error:

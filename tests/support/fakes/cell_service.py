@@ -46,6 +46,7 @@ class FakeCells(
         self.levels: dict[int, int] = {}
         """The feature level by cell, where it is not the latest."""
         self.unreachable: set[int] = set()
+        self.loses_leader_at_move = False
         self.usage: dict[int, tuple[int, float]] = {}
         """The size and the command rate by shard."""
         self.period_s, self.available_bytes, self.is_counting = 300, 1 << 30, False
@@ -101,7 +102,9 @@ class FakeCells(
         self.map.cells[request.cell_id].state = cell_pb2.CELL_STATE_REMOVED
         return cell_pb2.RemoveCellResponse(shard_map=self.map)
 
-    def MoveShards(self, request: Any, _: Any) -> Any:
+    def MoveShards(self, request: Any, context: Any) -> Any:
+        if self.loses_leader_at_move:
+            _abort(context, Failure(code=grpc.StatusCode.UNAVAILABLE, reason="NO_LEADER"))
         self.map.version += 1
         self.map.moves.add(
             move_id=self.map.version,

@@ -81,6 +81,14 @@ def test_no_shard_moves_while_alarms_cannot_be_read(cells: FakeCells) -> None:
     assert "cell 1 may have alarms, but they cannot be read" in result.stderr
 
 
+def test_a_failed_move_describes_the_endpoints_that_it_was_sent_to(cells: FakeCells) -> None:
+    cells.loses_leader_at_move = True
+    down = f"127.0.0.1:{free_ports(1)[0]}"
+    result = run_at(f"{cells.endpoints},{down}", "shard", "move", "0", "--to=1", "--timeout=1")
+    assert f"\n  {cells.endpoints}: " in result.stderr
+    assert f"\n  {down}: " in result.stderr
+
+
 def test_apply_stops_at_an_aborted_move_and_resumes(cells: FakeCells) -> None:
     cells.aborted.add(640)
     assert reason_of(run_at(cells.endpoints, "shard", "apply", "plan.json", "-o", "json")) == "MOVE_ABORTED"
