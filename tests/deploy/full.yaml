@@ -1283,11 +1283,12 @@ spec:
       
       
           def _error_of(code: int, text: str, retry_after: str) -> _RequestError:
-              """Reads an error response. The server's rate limiter and load balancers send plain text."""
+              """Reads an error response. The server's rate limiter and proxies send no Status object."""
               try:
-                  status = dict(json.loads(text))
+                  body = dict(json.loads(text))
               except (TypeError, ValueError):
-                  status = {}
+                  body = {}
+              status = body if body.get("kind") == "Status" else {}
               reason = status.get("reason", "")
               causes = {each.get("reason") for each in status.get("details", {}).get("causes", ())}
               # A quota's counter can be changed concurrently, whereas another manager keeps its field.
@@ -1338,8 +1339,9 @@ spec:
       
               @property
               def version(self) -> Version:
-                  """That of its chart."""
-                  return parse_version(self.manifest["metadata"]["labels"]["app.kubernetes.io/version"])
+                  """That of its chart. If a tool has replaced that label, it counts as this image's version."""
+                  label = self.manifest["metadata"].get("labels", {}).get("app.kubernetes.io/version", "")
+                  return parse_version(label if re.match(r"\d+\.\d+\.\d+", label) else __version__)
       
               @property
               def has_tls(self) -> bool:
@@ -1802,11 +1804,12 @@ spec:
       
       
           def _error_of(code: int, text: str, retry_after: str) -> _RequestError:
-              """Reads an error response. The server's rate limiter and load balancers send plain text."""
+              """Reads an error response. The server's rate limiter and proxies send no Status object."""
               try:
-                  status = dict(json.loads(text))
+                  body = dict(json.loads(text))
               except (TypeError, ValueError):
-                  status = {}
+                  body = {}
+              status = body if body.get("kind") == "Status" else {}
               reason = status.get("reason", "")
               causes = {each.get("reason") for each in status.get("details", {}).get("causes", ())}
               # A quota's counter can be changed concurrently, whereas another manager keeps its field.
@@ -1857,8 +1860,9 @@ spec:
       
               @property
               def version(self) -> Version:
-                  """That of its chart."""
-                  return parse_version(self.manifest["metadata"]["labels"]["app.kubernetes.io/version"])
+                  """That of its chart. If a tool has replaced that label, it counts as this image's version."""
+                  label = self.manifest["metadata"].get("labels", {}).get("app.kubernetes.io/version", "")
+                  return parse_version(label if re.match(r"\d+\.\d+\.\d+", label) else __version__)
       
               @property
               def has_tls(self) -> bool:

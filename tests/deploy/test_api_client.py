@@ -42,6 +42,7 @@ TRANSIENT = {
     "throttling": lambda _: THROTTLED,
     "a change of etcd's leader": lambda _: status(500, "InternalError"),
     "a load balancer's error": lambda _: Response(502, "<h1>Bad Gateway</h1>"),
+    "a proxy's own JSON": lambda _: Response(503, {"code": 14, "message": "no upstream", "details": []}),
     "a closed connection": lambda _: None,
     "a lost response": executed_but(None),
     "a timeout after the commit": executed_but(status(504, "Timeout")),
@@ -171,7 +172,10 @@ def test_a_throttled_job_waits_as_told_and_ends_before_helms_timeout() -> None:
     assert 60 < sum(outcome.delays_s) < 300
 
 
-@pytest.mark.parametrize("response", [Response(404, "404 page not found"), status(403, "Forbidden")])
+@pytest.mark.parametrize(
+    "response",
+    [Response(404, "404 page not found"), Response(404, {"reason": "NotFound"}), status(403, "Forbidden")],
+)
 def test_only_not_found_means_that_a_key_is_missing(response: Response) -> None:
     api = Api({}, fault=on("get", response))
     assert str(response.code) in run_job(revision(KEYS), "setup", api).error

@@ -6,7 +6,7 @@ import pytest
 
 from kvraft.machine.features import LATEST
 from tests.deploy.rendering import OPEN, Objects, rendered, validated
-from tests.deploy.upgrades import objections, revision, running
+from tests.deploy.upgrades import METRICS, objections, revision, running
 
 pytestmark = pytest.mark.needs("helm")
 
@@ -170,6 +170,16 @@ def test_a_failed_setup_job_can_be_deleted_to_repeat_it() -> None:
 def test_the_image_must_support_the_running_level(current: str, level: int | None, problem: str) -> None:
     metrics = f'kvraft_build_info{{feature_level="{level}",version="9.0.0"}} 1.0' if level else ""
     expect(problem, objections(running(revision(current)), revision(), "pre-rollback", metrics))
+
+
+@pytest.mark.parametrize("label", [None, "stable", "0a3f7c1"])
+@pytest.mark.parametrize(("metrics", "problem"), [(METRICS, ""), ("", "no pod of chat reports")])
+def test_a_tool_may_have_replaced_the_version_label(label: str | None, metrics: str, problem: str) -> None:
+    installed = running(revision("image.tag=1.0.1"))
+    installed["StatefulSet/chat"]["metadata"]["labels"] = (
+        {"app.kubernetes.io/version": label} if label else {}
+    )
+    expect(problem, objections(installed, revision(), metrics=metrics))
 
 
 def test_the_sidecar_of_a_service_mesh_may_be_the_first_container() -> None:

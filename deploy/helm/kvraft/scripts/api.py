@@ -114,11 +114,12 @@ def _attempt(method: str, path: str, body: Object | None) -> Object:
 
 
 def _error_of(code: int, text: str, retry_after: str) -> _RequestError:
-    """Reads an error response. The server's rate limiter and load balancers send plain text."""
+    """Reads an error response. The server's rate limiter and proxies send no Status object."""
     try:
-        status = dict(json.loads(text))
+        body = dict(json.loads(text))
     except (TypeError, ValueError):
-        status = {}
+        body = {}
+    status = body if body.get("kind") == "Status" else {}
     reason = status.get("reason", "")
     causes = {each.get("reason") for each in status.get("details", {}).get("causes", ())}
     # A quota's counter can be changed concurrently, whereas another manager keeps its field.

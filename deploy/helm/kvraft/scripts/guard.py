@@ -57,8 +57,9 @@ class Cell:
 
     @property
     def version(self) -> Version:
-        """That of its chart."""
-        return parse_version(self.manifest["metadata"]["labels"]["app.kubernetes.io/version"])
+        """That of its chart. If a tool has replaced that label, it counts as this image's version."""
+        label = self.manifest["metadata"].get("labels", {}).get("app.kubernetes.io/version", "")
+        return parse_version(label if re.match(r"\d+\.\d+\.\d+", label) else __version__)
 
     @property
     def has_tls(self) -> bool:
