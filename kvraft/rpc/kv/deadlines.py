@@ -35,7 +35,10 @@ class Deadlines:
         """`clock_ms` is the replicated time of the state that is read."""
         self._node = node
         self._is_linearizable = consistency not in (CONSISTENCY_STALE, CONSISTENCY_AT_LEAST)
-        self.clock_ms = clock_ms if self._is_linearizable else max(clock_ms, node.time_ms())
+        self.clock_ms = clock_ms
+        if not self._is_linearizable:
+            # A leader soon corrects the estimate. Without one, only the wall clock can.
+            self.clock_ms = max(clock_ms, node.time_ms() if node.leader_id else _later_clock_ms(node))
         self.is_in_doubt = False
         """Whether `visible` has returned a row that may have expired."""
 
@@ -59,12 +62,16 @@ class Deadlines:
         return len(row_keys) == _EXAMINED_TIMERS_MAX or any(start <= each < end for each in row_keys)
 
     def _latest_ms(self) -> int:
-        """Returns the latest that replicated time can be now. A follower also needs its wall clock, because
-        it may have applied the last entry long after its commit."""
+        """Returns the latest that replicated time can be now."""
         node = self._node
-        if node.leads and not node.cells.cell_id:
-            return node.time_ms()
-        return max(node.time_ms(), token_clock.wall_clock_ms(), self.clock_ms) + _LAG_MS
+        lag_ms = 0 if node.leads and not node.cells.cell_id else _LAG_MS
+        return max(_later_clock_ms(node), self.clock_ms) + lag_ms
+
+
+def _later_clock_ms(node: Serving) -> int:
+    """Returns the later of the node's estimate of replicated time and its wall clock. The estimate counts
+    from when the node applied the last entry or started, which may be long after that entry's timestamp."""
+    return max(node.time_ms(), token_clock.wall_clock_ms())
 
 
 async def advance_time(node: Serving) -> int:
@@ -74,7 +81,7 @@ async def advance_time(node: Serving) -> int:
         await node.write(_EMPTY_TXN, grows_state=False, work=1)
     except RequestError as error:
         if error.reason is Reason.NO_SPACE:
-            return node.time_ms()
+            return _later_clock_ms(node)
         if error.applied == "unknown":  # the caller has asked for no write
             raise not_applied() from None
         raise

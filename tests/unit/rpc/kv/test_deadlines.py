@@ -83,11 +83,37 @@ def test_a_follower_that_applied_its_last_entry_late_returns_no_expired_key(serv
 
 
 @READS
-def test_keys_expire_while_full_disks_stop_the_log(service, node, read, monkeypatch):
+def test_a_restarted_leader_returns_no_key_that_expired_during_the_outage(service, node, read, monkeypatch):
+    """A lease read can precede the leader's first look at the clocks."""
+    node.leads = True
+    node.wall_ms += 60_000
+    monkeypatch.setattr(node, "time_ms", lambda: START_MS)
+    assert read(service) == [b"b"]
+
+
+@READS
+def test_a_node_that_restarts_without_a_quorum_returns_no_expired_key(service, node, read, monkeypatch):
+    node.leader_id = None
+    node.wall_ms += 60_000
+    monkeypatch.setattr(node, "time_ms", lambda: START_MS)
+    assert read(service, consistency=common_pb2.CONSISTENCY_STALE) == [b"b"]
+
+
+@READS
+def test_a_fast_wall_clock_hides_no_key_from_a_stale_read(service, node, read, monkeypatch):
+    monkeypatch.setattr(token_clock, "wall_clock_ms", lambda: START_MS + 3_600_000)
+    assert read(service, consistency=common_pb2.CONSISTENCY_STALE) == [b"a", b"b"]
+
+
+@READS
+@pytest.mark.parametrize("has_restarted", [False, True])
+def test_keys_expire_while_full_disks_stop_the_log(service, node, read, has_restarted, monkeypatch):
     async def refuse(*_, **__):
         raise no_space_to_commit()
 
     monkeypatch.setattr(node, "write", refuse)
+    if has_restarted:
+        monkeypatch.setattr(node, "time_ms", lambda: START_MS)
     node.wall_ms += 1_000
     assert read(service) == [b"b"]
 
