@@ -70,6 +70,9 @@ class Snapshot:
         self._is_stale = is_stale
         self._changes: SortedDict = SortedDict()
         self._count: int | None = None
+        self._has_deadlines = False
+        """Whether a key with a deadline has been seen. Such a key leaves a range before the history has its
+        deletion, so one count cannot be derived from another."""
 
     @classmethod
     def resumed(cls, call: EtcdCall, keys: KeyRange, revision: int, *, is_stale: bool) -> Snapshot:
@@ -120,6 +123,7 @@ class Snapshot:
                     await self._advance(call, page.header)
                     if not page.kvs:
                         continue
+                    self._has_deadlines |= any(kv.HasField("expire_time") for kv in page.kvs)
                     rest = keys.after(page.kvs[-1].key, reverse=reverse)
                     read = KeyRange(rest.end, keys.end) if reverse else KeyRange(keys.start, rest.start)
                     keys, left = rest, left and left - len(page.kvs)
@@ -143,7 +147,7 @@ class Snapshot:
             for key in list(self._changed(left)):
                 self.size_bytes -= _size_of(key, self._changes.pop(key).past)
             self.keys = keys
-        if self._count is None:
+        if self._count is None or self._has_deadlines:
             self._count = await self._count_of(call, keys)
         return self._count
 
@@ -188,6 +192,7 @@ class Snapshot:
         try:
             async for event in events_since(call, self.keys, self._followed, now):
                 key = event.kv.key
+                self._has_deadlines |= bool(event.previous and event.previous.expire_time)
                 if (known := self._changes.get(key)) is None:  # only a key's first change has its past value
                     self.size_bytes += _size_of(key, event.previous)
                 past = event.previous if known is None else known.past

@@ -85,6 +85,33 @@ def test_a_paged_listing_reads_each_key_and_each_change_a_few_times(
     assert work["changes"] <= 200
 
 
+@pytest.mark.parametrize("expiring", [b"key000000", b"key000150"])
+@pytest.mark.parametrize("turns_page", [False, True])
+def test_an_expired_key_is_subtracted_from_a_kept_count_once(
+    tell: Tell, expiring: bytes, *, turns_page: bool
+) -> None:
+    """Reads miss the key from its deadline on, and the history has its deletion only later."""
+
+    async def story(etcd: Etcd) -> None:
+        node, request = etcd.served.node, Range(**KEYS, limit=10)
+
+        async def write(**command: Any) -> None:
+            await node.write(command_pb2.Command(**command).SerializeToString(), grows_state=False)
+
+        put_rows(node, 200)
+        await write(put={"key": expiring, "ttl_ms": 1_000})
+        if turns_page:
+            turn_page(request, await etcd.kv.Range(request))
+        node.wall_ms += 1_000
+        await etcd.kv.Range(request)
+        await write(expire={"term": 1, "user_data": True})
+        assert kv.get(node.state, expiring) is None
+        remaining = list(kv.scan(node.state, request.key, request.range_end))
+        assert (await etcd.kv.Range(request)).count == len(remaining)
+
+    tell(story)
+
+
 @pytest.mark.parametrize("kept_max", [0, snapshots.KEPT_MAX])
 def test_interleaved_listings_return_the_keys_and_counts_of_their_revisions(
     tell: Tell, monkeypatch: pytest.MonkeyPatch, kept_max: int
