@@ -69,6 +69,7 @@ from tests.sim.cells.mutants import _edit
 from tests.sim.chat.mutants import CHAT_MUTANTS
 from tests.sim.damage_mutants import DAMAGE_MUTANTS
 from tests.sim.disk import SimulatedDisk
+from tests.sim.expiring_keys.mutants import EXPIRY_MUTANTS
 from tests.sim.lease_read_mutants import SIMULATED
 from tests.sim.leases.mutants import LEASE_MUTANTS
 from tests.sim.mail.mutants import MAIL_MUTANTS
@@ -81,8 +82,8 @@ from tests.support.fakes.memory_log import MemoryLog
 
 Patch = pytest.MonkeyPatch
 SEEDS_MAX = 200
-LEASE_SEEDS_MAX = 1_000
-"""Only every tenth seed has leases."""
+RARE_SEEDS_MAX = 1_000
+"""Only every 10th seed has leases, and every 20th has expiring keys."""
 NODE_SOURCE = Path(__file__).parents[2] / "kvraft"
 
 
@@ -599,6 +600,7 @@ MUTANTS = (
     *(Mutant(name, apply, Kind.KEYS) for name, apply in MEMBERSHIP_MUTANTS),
     *(Mutant(name, apply, Kind.MAIL) for name, apply in (*MAIL_MUTANTS, *CHAT_MUTANTS)),
     *(Mutant(name, apply, Kind.LEASES) for name, apply in LEASE_MUTANTS),
+    *(Mutant(name, apply, Kind.EXPIRY) for name, apply in EXPIRY_MUTANTS.items()),
     *(Mutant(name, apply, Kind.KEYS) for name, apply in (SIMULATED | OVERLOAD_MUTANTS).items()),
     *(Mutant(name, apply, Kind.KEYS) for name, apply in slow_disk_mutants.SIMULATED.items()),
     *(Mutant(name, apply) for name, apply in DAMAGE_MUTANTS.items()),
@@ -625,7 +627,7 @@ def hunt(mutant: Mutant, *, only_clients: bool, seeds_max: int = 0, checker: str
             return None
         return Catch(seed, checker_of(result), " ".join(str(result.failure).split())[:90])
 
-    seeds_max = seeds_max or (LEASE_SEEDS_MAX if mutant.kind is Kind.LEASES else SEEDS_MAX)
+    seeds_max = seeds_max or (RARE_SEEDS_MAX if mutant.kind in (Kind.LEASES, Kind.EXPIRY) else SEEDS_MAX)
     seeds = [seed for seed in range(1, seeds_max + 1) if mutant.kind in (None, kind_of(seed))]
     return search(f"{'clients' if only_clients else 'cluster'}: {mutant.name}", seeds, catch)
 
@@ -633,6 +635,7 @@ def hunt(mutant: Mutant, *, only_clients: bool, seeds_max: int = 0, checker: str
 CHECKERS = {
     "overload.py": "deadlines",
     "checker.py": "mail",
+    "expiring_keys": "expiring keys",
     "damage.py": "damage",
     "feature_probe.py": "feature levels",
     "chatter.py": "chat and the log",
@@ -670,7 +673,7 @@ def checker_of(result: Result) -> str:
         if not isinstance(failure, TypeError | AttributeError):
             return f"the node ({file.name})"
     elif isinstance(failure, AssertionError | StorageError) and not file.name.endswith("mutants.py"):
-        return CHECKERS.get(file.name, f"the node ({file.name})")
+        return CHECKERS.get(file.parent.name) or CHECKERS.get(file.name, f"the node ({file.name})")
     raise failure
 
 

@@ -10,6 +10,7 @@ seed's last digit selects the workload:
 
     0, 5    messaging (`mail`), and from level 2 also `chat`; the runs upgrade to different feature levels
     8       leases, with clock steps and leader transfers
+    2       every other run (12, 32, ...): keys with a TTL and counters, with clock steps (`expiring_keys`)
     others  reads, retried writes, transactions and watches; a quarter of these runs change the membership
     6, 7    the same, with lease reads (`lease_reads`)
     3, 7    end with slow disks on all nodes (`slow_disks`)
@@ -33,6 +34,7 @@ from tests.sim import damage, lasting, lease_reads, slow_disks, upgrades
 from tests.sim.checkers.invariants import ClusterChecker
 from tests.sim.checkers.states import StateAgreement
 from tests.sim.clients import EVERYTHING, Call, Recorder
+from tests.sim.expiring_keys.workload import ExpiryWorkload
 from tests.sim.forgery import Forger
 from tests.sim.history import Operation, Outcome, Put, Read, Violation, Write
 from tests.sim.host import Clock, Host, World
@@ -67,11 +69,13 @@ class Kind(Enum):
     KEYS = "keys"
     MAIL = "mail"
     LEASES = "leases"
+    EXPIRY = "expiring keys"
 
 
 def kind_of(seed: int) -> Kind:
-    """Two of ten runs are of people who write to each other, one is of owners of leases, the others are of
-    clients of keys."""
+    """Returns the workload that a seed selects."""
+    if seed % 20 == 12:
+        return Kind.EXPIRY
     if seed % 5 == 0:
         return Kind.MAIL
     return Kind.LEASES if seed % 10 == 8 else Kind.KEYS
@@ -196,6 +200,8 @@ class Simulation:
                 self._workload = MailWorkload(self.world, self._stream, pace_us=pace_us)
             case Kind.LEASES:
                 self._workload = LeaseWorkload(self.world, self._stream, pace_us=pace_us)
+            case Kind.EXPIRY:
+                self._workload = ExpiryWorkload(self.world, self._stream, pace_us=pace_us)
             case Kind.KEYS:
                 self._workload = KvWorkload(
                     self.world,
@@ -220,7 +226,7 @@ class Simulation:
             for host in self.world.hosts.values():
                 host.boot()
             nemesis = Nemesis(self.world, self._stream("nemesis"))
-            dreams = kind_of(self._seed) is not Kind.LEASES
+            dreams = kind_of(self._seed) not in (Kind.LEASES, Kind.EXPIRY)
             operator = (
                 Operator(self.world, self._stream("operator"), dreams=dreams)
                 if self._members_change
@@ -235,7 +241,8 @@ class Simulation:
                 lease_reads.LeaseFaults(
                     self.world, self.recorder, self._stream("lease faults"), self._healed_us
                 )
-            if damage.has_damage(self._seed):
+            # The checks of timers read every state throughout a run, so none may have lost a row.
+            if damage.has_damage(self._seed) and kind_of(self._seed) is not Kind.EXPIRY:
                 damage.DamageFaults(self.world, self._stream("damage"), self._healed_us)
             if kind_of(self._seed) is Kind.KEYS:
                 add_floods(self.world, self._stream("floods"), self._healed_us)

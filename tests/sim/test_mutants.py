@@ -13,6 +13,7 @@ from tests.sim import mutants
 from tests.sim.__main__ import shortened
 from tests.sim.cells import mutants as cell_mutants
 from tests.sim.differential import mutants as differential_mutants
+from tests.sim.expiring_keys.mutants import EXPIRY_MUTANTS
 from tests.sim.mutants import MUTANTS, Mutant, checker_of, hunt
 from tests.sim.simulation import HEALED_S, REST_S, Result, run
 from tests.sim.synchronization import mutants as synchronization_mutants
@@ -27,6 +28,11 @@ QUICK = {
     "an election extends leases": "owners of leases",
     "lease expired by a deposed leader": "leases and the log",
     "of many keys of a lease some are left": "leases and the log",
+    "a retried increment counts again": "expiring keys",
+    "a range does not advance the time": "expiring keys",
+    "a get expires keys by its node's clock": "expiring keys",
+    "a touch keeps the old timer": "expiring keys",
+    "a replaced expired key has no event": "watches",
 }
 LONG = ("group given to a leader twice", "of many keys of a lease some are left")
 
@@ -57,6 +63,9 @@ def test_every_mutant_patch_still_applies() -> None:
     ):
         with pytest.MonkeyPatch.context() as patch:
             mutant.inject(patch)  # asserts that the text occurs once
+    for inject in EXPIRY_MUTANTS.values():
+        with pytest.MonkeyPatch.context() as patch:
+            inject(patch)
 
 
 def test_a_patch_that_no_longer_fits_is_not_a_catch() -> None:

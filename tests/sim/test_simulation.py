@@ -12,8 +12,8 @@ import pytest
 from tests.sim.simulation import Simulation, run
 from tests.sim.timeline import SECOND_US
 
-SEEDS = (7, 8, 9, 10)
-"""Two are runs of callers, one is of owners of leases, one of people who write to each other."""
+SEEDS = (7, 8, 9, 10, 12)
+"""Two runs of keys, and one each of leases, messaging and expiring keys."""
 
 
 @pytest.mark.acceptance
@@ -32,8 +32,11 @@ def test_simulated_clusters_keep_their_invariants() -> None:
         "watch event",
         "message delivered",
         "chat command",
+        "increment deduplicated",
+        "key expired",
         "lease ended",
         "lease read",
+        "read advanced the time",
     } <= happened.keys()
 
 

@@ -24,7 +24,7 @@ class Ask:
 
     @property
     def is_numbered(self) -> bool:
-        return bool(self.command.client_id)
+        return bool(self.command.client_id or self.command.idempotency_key)
 
     def __str__(self) -> str:
         end = "" if self.ended_us == FOREVER else f"{self.ended_us / 1e6:.6f}"
