@@ -244,10 +244,12 @@ from kvraft.client.users.contact_results import BlockedUser as BlockedUser
 from kvraft.client.users.contact_results import Contact as Contact
 from kvraft.client.users.contact_results import ContactPage as ContactPage
 from kvraft.client.users.contact_results import DeleteContactResult as DeleteContactResult
+from kvraft.client.users.contact_results import FindUsersResult as FindUsersResult
 from kvraft.client.users.contact_results import GetContactResult as GetContactResult
 from kvraft.client.users.contact_results import UnblockResult as UnblockResult
 from kvraft.client.users.contact_results import UpdateContactResult as UpdateContactResult
 from kvraft.client.users.contact_results import UpdateContactsResult as UpdateContactsResult
+from kvraft.client.users.contact_results import UploadContactsResult as UploadContactsResult
 from kvraft.client.users.conversation_settings import ConversationSettings as ConversationSettings
 from kvraft.client.users.conversation_settings import ConversationSettingsItem as ConversationSettingsItem
 from kvraft.client.users.conversation_settings import ConversationSettingsPage as ConversationSettingsPage
@@ -395,6 +397,7 @@ __all__ = [
     "FailedPrecondition",
     "FieldViolation",
     "FinalizeUpgradeResult",
+    "FindUsersResult",
     "Finding",
     "Gateway",
     "Get",
@@ -589,6 +592,7 @@ __all__ = [
     "UpdateContactsResult",
     "UpdateMemberResult",
     "UpdateQuotasResult",
+    "UploadContactsResult",
     "UploadPrekeysResult",
     "UserExport",
     "UserGroup",

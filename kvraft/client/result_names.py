@@ -108,10 +108,12 @@ NAMES = {
         "Contact",
         "ContactPage",
         "DeleteContactResult",
+        "FindUsersResult",
         "GetContactResult",
         "UnblockResult",
         "UpdateContactResult",
         "UpdateContactsResult",
+        "UploadContactsResult",
     ),
     "users.conversation_settings": (
         "ConversationSettings",

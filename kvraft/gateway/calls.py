@@ -80,7 +80,17 @@ class GatewayCall:
     A timeout in the headers starts with them. The gateway's timeout starts when the body has arrived.
     """
 
-    __slots__ = ("_due_s", "_headers", "_method", "_shared", "_slot", "_upload", "_writes", "caller", "token")
+    __slots__ = (
+        "_due_s",
+        "_headers",
+        "_may_be_large",
+        "_method",
+        "_shared",
+        "_slot",
+        "_upload",
+        "caller",
+        "token",
+    )
 
     caller: Caller
     """Set by `admit`."""
@@ -94,7 +104,7 @@ class GatewayCall:
         self._headers = headers
         self._upload = upload
         self._slot = slot
-        self._writes = _operation(method).changes_state
+        self._may_be_large = may_be_large(_operation(method))
         timeout_s = timeout_of(headers)
         self._due_s = timeout_s and time.monotonic() + timeout_s
         self.token = token_of(headers)
@@ -152,8 +162,8 @@ class GatewayCall:
             with self.caller.busy():
                 retried: Hashable = (name, target, body)
                 if len(body) > TRIVIAL_BYTES_MAX:
-                    self._upload.charge(len(body) * (1 if self._writes else _READ_COPIES))
-                    if self._writes:
+                    self._upload.charge(len(body) * (1 if self._may_be_large else _READ_COPIES))
+                    if self._may_be_large:
                         await self._upload.wait_for_turn(self._shared.slots.wait_s(self.left_s()))
                     retried = None  # holding its refusal back would tie up the budget
                 kind = Kind.SET_UP if is_stream else kind_of(name)
@@ -215,7 +225,14 @@ class GatewayCall:
         return await self.caller.call(request, self.timeout_s)
 
     def _limit(self, write_bytes_max: int) -> int:
-        return self._shared.backend.policy.bytes_max(write_bytes_max if self._writes else READ_BYTES_MAX)
+        return self._shared.backend.policy.bytes_max(
+            write_bytes_max if self._may_be_large else READ_BYTES_MAX
+        )
+
+
+def may_be_large(operation: Operation) -> bool:
+    """Returns whether a valid request can exceed `READ_BYTES_MAX`."""
+    return operation.changes_state or operation.name == "FindUsers"
 
 
 def token_of(headers: Headers) -> str:

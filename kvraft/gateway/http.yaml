@@ -103,6 +103,8 @@ http:
     - selector: kvraft.v1.ContactService.BatchUpdateContacts
       post: "/v1/users/{user_id}/contacts:batchUpdate"
       body: "*"
+    - {selector: kvraft.v1.ContactService.UploadContacts, post: "/v1/users/{user_id}/contacts:upload", body: "*"}
+    - {selector: kvraft.v1.ContactService.FindUsers, post: "/v1/users:find", body: "*"}
     - {selector: kvraft.v1.ContactService.ListContacts, get: "/v1/users/{user_id}/contacts"}
     - {selector: kvraft.v1.ContactService.GetContact, get: "/v1/users/{user_id}/contacts/{contact_id}"}
     - {selector: kvraft.v1.ContactService.DeleteContact, delete: "/v1/users/{user_id}/contacts/{contact_id}"}

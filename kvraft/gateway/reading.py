@@ -24,10 +24,10 @@ from google.protobuf.descriptor_pb2 import DescriptorProto
 from google.protobuf.message import Message
 
 from kvraft.api import request_limits
-from kvraft.api.limits import NUMBER_MAX, REQUEST_DEPTH_MAX
+from kvraft.api.limits import NUMBER_MAX, REQUEST_DEPTH_MAX, REQUEST_VALUES_MAX
 from kvraft.client.errors import FieldViolation, InvalidArgument
 from kvraft.proxy.parsing import check_json, checked, invalid, is_cheap_json, off_loop
-from kvraft.v1 import kv_pb2
+from kvraft.v1 import contact_pb2, kv_pb2
 
 _WELL_KNOWN_LENGTH_MAX = 256
 """Of a time, duration or field mask: protobuf parses these strings character by character."""
@@ -41,7 +41,9 @@ MessageT = TypeVar("MessageT", bound=Message)
 def read(text: str | bytes, message: MessageT) -> MessageT:
     """Parses text into a message, and returns the message. Raises InvalidArgument."""
     data = text.encode() if isinstance(text, str) else text
-    check_json(data)
+    # The containers of batches also have a higher limit, but only in binary.
+    is_upload = isinstance(message, contact_pb2.UploadContactsRequest)
+    check_json(data, request_limits.values_max_of(message.DESCRIPTOR) if is_upload else REQUEST_VALUES_MAX)
     try:
         found = _parse(data.removeprefix(BOM_UTF8).decode())
         if _try_copy(message, found):

@@ -201,5 +201,7 @@ REPLACEMENT_KEEPS_MESSAGES = 9
 """A login does not replace a recently used device that holds a message which history cannot supply."""
 EXPIRING_KEYS = 9
 """A key can have a deadline of its own."""
+CONTACT_UPLOADS = 9
+"""An update that leaves a contact unchanged writes nothing, and devices learn of changes to the account."""
 BUDGETS = 9
 """Work counts the bytes that a command removes or replaces, and large deletions take several commands."""

@@ -54,16 +54,14 @@ def is_cheap_json(text: bytes) -> bool:
     return len(text) <= SMALL_BYTES_MAX and _separators(text) <= _INLINE_VALUES_MAX
 
 
-def check_json(text: bytes) -> None:
+def check_json(text: bytes, values_max: int = REQUEST_VALUES_MAX) -> None:
     """Raises InvalidArgument if a text holds too many values. Punctuation inside strings does not count."""
-    if len(text) <= REQUEST_VALUES_MAX or _separators(text) <= REQUEST_VALUES_MAX:
+    if len(text) <= values_max or _separators(text) <= values_max:
         return
     text = text.replace(b"\\\\", b"").replace(b'\\"', b"")
-    has_many_strings = text.count(b'"') > 4 * REQUEST_VALUES_MAX
-    if has_many_strings or _separators(b"".join(text.split(b'"')[::2])) > REQUEST_VALUES_MAX:
-        raise invalid(
-            f"the request holds more than {REQUEST_VALUES_MAX:,} values; split it into smaller requests"
-        )
+    has_many_strings = text.count(b'"') > 4 * values_max
+    if has_many_strings or _separators(b"".join(text.split(b'"')[::2])) > values_max:
+        raise invalid(f"the request holds more than {values_max:,} values; split it into smaller requests")
 
 
 def _separators(text: bytes) -> int:

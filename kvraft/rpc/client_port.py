@@ -88,7 +88,7 @@ class ClientPort:
             "LeaseService": LeaseServicer(node, headers, reader_timeout_s=reader_timeout_s),
             "SessionService": SessionServicer(node, headers, router, reader_timeout_s=reader_timeout_s),
             "PrekeyService": PrekeyServicer(node, headers),
-            "ContactService": ContactServicer(node, headers),
+            "ContactService": ContactServicer(node, headers, writes),
             "GroupService": GroupServicer(node, headers),
             "MessageService": MessageServicer(node, headers, writes, router),
             "HistoryService": HistoryServicer(node, headers),

@@ -19,7 +19,7 @@ from kvraft.v1 import common_pb2 as kvraft_dot_v1_dot_common__pb2
 from kvraft.v1 import operation_pb2 as kvraft_dot_v1_dot_operation__pb2
 
 
-DESCRIPTOR = _descriptors.add_file(b'\n\x17kvraft/v1/contact.proto\x12\tkvraft.v1\x1a google/protobuf/field_mask.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x16kvraft/v1/common.proto\x1a\x19kvraft/v1/operation.proto\"\xa7\x01\n\x07\x43ontact\x12\x12\n\ncontact_id\x18\x01 \x01(\t\x12\x14\n\x0c\x64isplay_name\x18\x02 \x01(\t\x12\x10\n\x08\x66\x61vorite\x18\x03 \x01(\x08\x12.\n\nmute_until\x18\x04 \x01(\x0b\x32\x1a.google.protobuf.Timestamp\x12\x0c\n\x04\x64\x61ta\x18\x05 \x01(\x0c\x12\x0c\n\x04\x65tag\x18\x06 \x01(\t\x12\x14\n\x0cmod_revision\x18\x07 \x01(\x04\"s\n\rContactUpdate\x12#\n\x07\x63ontact\x18\x01 \x01(\x0b\x32\x12.kvraft.v1.Contact\x12/\n\x0bupdate_mask\x18\x02 \x01(\x0b\x32\x1a.google.protobuf.FieldMask\x12\x0c\n\x04\x65tag\x18\x03 \x01(\t\"{\n\x14UpdateContactRequest\x12\x0f\n\x07user_id\x18\x01 \x01(\t\x12(\n\x06update\x18\x02 \x01(\x0b\x32\x18.kvraft.v1.ContactUpdate\x12(\n\nrequest_id\x18\x03 \x01(\x0b\x32\x14.kvraft.v1.RequestId\"g\n\x15UpdateContactResponse\x12)\n\x06header\x18\x01 \x01(\x0b\x32\x19.kvraft.v1.ResponseHeader\x12#\n\x07\x63ontact\x18\x02 \x01(\x0b\x32\x12.kvraft.v1.Contact\"\x89\x01\n\x1a\x42\x61tchUpdateContactsRequest\x12\x0f\n\x07user_id\x18\x01 \x01(\t\x12\x30\n\x07updates\x18\x02 \x03(\x0b\x32\x18.kvraft.v1.ContactUpdateB\x05\xe0\xbb\x18\xf4\x03\x12(\n\nrequest_id\x18\x03 \x01(\x0b\x32\x14.kvraft.v1.RequestId\"V\n\x1b\x42\x61tchUpdateContactsResponse\x12)\n\x06header\x18\x01 \x01(\x0b\x32\x19.kvraft.v1.ResponseHeader\x12\x0c\n\x04\x65tag\x18\x02 \x01(\t\"{\n\x11GetContactRequest\x12\x0f\n\x07user_id\x18\x01 \x01(\t\x12\x12\n\ncontact_id\x18\x02 \x01(\t\x12+\n\x0b\x63onsistency\x18\x03 \x01(\x0e\x32\x16.kvraft.v1.Consistency\x12\x14\n\x0cmin_revision\x18\x04 \x01(\x04\"d\n\x12GetContactResponse\x12)\n\x06header\x18\x01 \x01(\x0b\x32\x19.kvraft.v1.ResponseHeader\x12#\n\x07\x63ontact\x18\x02 \x01(\x0b\x32\x12.kvraft.v1.Contact\"y\n\x14\x44\x65leteContactRequest\x12\x0f\n\x07user_id\x18\x01 \x01(\t\x12\x12\n\ncontact_id\x18\x02 \x01(\t\x12\x12\n\x04\x65tag\x18\x03 \x01(\tB\x04\xb0\xbb\x18\x14\x12(\n\nrequest_id\x18\x04 \x01(\x0b\x32\x14.kvraft.v1.RequestId\"S\n\x15\x44\x65leteContactResponse\x12)\n\x06header\x18\x01 \x01(\x0b\x32\x19.kvraft.v1.ResponseHeader\x12\x0f\n\x07\x64\x65leted\x18\x02 \x01(\x08\"\xc0\x01\n\x13ListContactsRequest\x12\x0f\n\x07user_id\x18\x01 \x01(\t\x12\x1b\n\x0esince_revision\x18\x02 \x01(\x04H\x00\x88\x01\x01\x12\x11\n\tpage_size\x18\x03 \x01(\r\x12\x12\n\npage_token\x18\x04 \x01(\t\x12+\n\x0b\x63onsistency\x18\x05 \x01(\x0e\x32\x16.kvraft.v1.Consistency\x12\x14\n\x0cmin_revision\x18\x06 \x01(\x04\x42\x11\n\x0f_since_revision\"\xac\x01\n\x14ListContactsResponse\x12)\n\x06header\x18\x01 \x01(\x0b\x32\x19.kvraft.v1.ResponseHeader\x12$\n\x08\x63ontacts\x18\x02 \x03(\x0b\x32\x12.kvraft.v1.Contact\x12\x13\n\x0b\x64\x65leted_ids\x18\x03 \x03(\t\x12\x17\n\x0fnext_page_token\x18\x04 \x01(\t\x12\x15\n\rsync_revision\x18\x05 \x01(\x04\"\x8d\x01\n\x10\x42lockUserRequest\x12\x0f\n\x07user_id\x18\x01 \x01(\t\x12\x18\n\nblocked_id\x18\x02 \x01(\tB\x04\xc0\xbb\x18\x01\x12$\n\x05scope\x18\x03 \x01(\x0e\x32\x15.kvraft.v1.BlockScope\x12(\n\nrequest_id\x18\x04 \x01(\x0b\x32\x14.kvraft.v1.RequestId\">\n\x11\x42lockUserResponse\x12)\n\x06header\x18\x01 \x01(\x0b\x32\x19.kvraft.v1.ResponseHeader\"c\n\x12UnblockUserRequest\x12\x0f\n\x07user_id\x18\x01 \x01(\t\x12\x12\n\nblocked_id\x18\x02 \x01(\t\x12(\n\nrequest_id\x18\x03 \x01(\x0b\x32\x14.kvraft.v1.RequestId\"S\n\x13UnblockUserResponse\x12)\n\x06header\x18\x01 \x01(\x0b\x32\x19.kvraft.v1.ResponseHeader\x12\x11\n\tunblocked\x18\x02 \x01(\x08\"\x94\x01\n\x17ListBlockedUsersRequest\x12\x0f\n\x07user_id\x18\x01 \x01(\t\x12\x11\n\tpage_size\x18\x02 \x01(\r\x12\x12\n\npage_token\x18\x03 \x01(\t\x12+\n\x0b\x63onsistency\x18\x04 \x01(\x0e\x32\x16.kvraft.v1.Consistency\x12\x14\n\x0cmin_revision\x18\x05 \x01(\x04\"\xa4\x01\n\x0b\x42lockedUser\x12\x0f\n\x07user_id\x18\x01 \x01(\t\x12$\n\x05scope\x18\x02 \x01(\x0e\x32\x15.kvraft.v1.BlockScope\x12.\n\nblock_time\x18\x03 \x01(\x0b\x32\x1a.google.protobuf.Timestamp\x12.\n\nwiden_time\x18\x04 \x01(\x0b\x32\x1a.google.protobuf.Timestamp\"\x8d\x01\n\x18ListBlockedUsersResponse\x12)\n\x06header\x18\x01 \x01(\x0b\x32\x19.kvraft.v1.ResponseHeader\x12-\n\rblocked_users\x18\x02 \x03(\x0b\x32\x16.kvraft.v1.BlockedUser\x12\x17\n\x0fnext_page_token\x18\x03 \x01(\t*d\n\nBlockScope\x12\x1b\n\x17\x42LOCK_SCOPE_UNSPECIFIED\x10\x00\x12\x16\n\x12\x42LOCK_SCOPE_DIRECT\x10\x01\x12!\n\x1d\x42LOCK_SCOPE_DIRECT_AND_GROUPS\x10\x02\x32\xc8\x06\n\x0e\x43ontactService\x12\x65\n\rUpdateContact\x12\x1f.kvraft.v1.UpdateContactRequest\x1a .kvraft.v1.UpdateContactResponse\"\x11\xaa\xbb\x18\r\n\x07user_id\x18\x02 \x01\x12w\n\x13\x42\x61tchUpdateContacts\x12%.kvraft.v1.BatchUpdateContactsRequest\x1a&.kvraft.v1.BatchUpdateContactsResponse\"\x11\xaa\xbb\x18\r\n\x07user_id\x18\x02 \x01\x12]\n\nGetContact\x12\x1c.kvraft.v1.GetContactRequest\x1a\x1d.kvraft.v1.GetContactResponse\"\x12\x90\x02\x01\xaa\xbb\x18\x0b\n\x07user_id\x18\x01\x12\x65\n\rDeleteContact\x12\x1f.kvraft.v1.DeleteContactRequest\x1a .kvraft.v1.DeleteContactResponse\"\x11\xaa\xbb\x18\r\n\x07user_id\x18\x02 \x02\x12\x63\n\x0cListContacts\x12\x1e.kvraft.v1.ListContactsRequest\x1a\x1f.kvraft.v1.ListContactsResponse\"\x12\x90\x02\x01\xaa\xbb\x18\x0b\n\x07user_id\x18\x01\x12Y\n\tBlockUser\x12\x1b.kvraft.v1.BlockUserRequest\x1a\x1c.kvraft.v1.BlockUserResponse\"\x11\xaa\xbb\x18\r\n\x07user_id\x18\x02 \x03\x12_\n\x0bUnblockUser\x12\x1d.kvraft.v1.UnblockUserRequest\x1a\x1e.kvraft.v1.UnblockUserResponse\"\x11\xaa\xbb\x18\r\n\x07user_id\x18\x02 \x02\x12o\n\x10ListBlockedUsers\x12\".kvraft.v1.ListBlockedUsersRequest\x1a#.kvraft.v1.ListBlockedUsersResponse\"\x12\x90\x02\x01\xaa\xbb\x18\x0b\n\x07user_id\x18\x01\x42\x33\n\rdev.kvraft.v1P\x01Z kvraft.dev/go/kvraft/v1;kvraftv1b\x06proto3')
+DESCRIPTOR = _descriptors.add_file(b'\n\x17kvraft/v1/contact.proto\x12\tkvraft.v1\x1a google/protobuf/field_mask.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x16kvraft/v1/common.proto\x1a\x19kvraft/v1/operation.proto\"\xa7\x01\n\x07\x43ontact\x12\x12\n\ncontact_id\x18\x01 \x01(\t\x12\x14\n\x0c\x64isplay_name\x18\x02 \x01(\t\x12\x10\n\x08\x66\x61vorite\x18\x03 \x01(\x08\x12.\n\nmute_until\x18\x04 \x01(\x0b\x32\x1a.google.protobuf.Timestamp\x12\x0c\n\x04\x64\x61ta\x18\x05 \x01(\x0c\x12\x0c\n\x04\x65tag\x18\x06 \x01(\t\x12\x14\n\x0cmod_revision\x18\x07 \x01(\x04\"s\n\rContactUpdate\x12#\n\x07\x63ontact\x18\x01 \x01(\x0b\x32\x12.kvraft.v1.Contact\x12/\n\x0bupdate_mask\x18\x02 \x01(\x0b\x32\x1a.google.protobuf.FieldMask\x12\x0c\n\x04\x65tag\x18\x03 \x01(\t\"{\n\x14UpdateContactRequest\x12\x0f\n\x07user_id\x18\x01 \x01(\t\x12(\n\x06update\x18\x02 \x01(\x0b\x32\x18.kvraft.v1.ContactUpdate\x12(\n\nrequest_id\x18\x03 \x01(\x0b\x32\x14.kvraft.v1.RequestId\"g\n\x15UpdateContactResponse\x12)\n\x06header\x18\x01 \x01(\x0b\x32\x19.kvraft.v1.ResponseHeader\x12#\n\x07\x63ontact\x18\x02 \x01(\x0b\x32\x12.kvraft.v1.Contact\"\x89\x01\n\x1a\x42\x61tchUpdateContactsRequest\x12\x0f\n\x07user_id\x18\x01 \x01(\t\x12\x30\n\x07updates\x18\x02 \x03(\x0b\x32\x18.kvraft.v1.ContactUpdateB\x05\xe0\xbb\x18\xf4\x03\x12(\n\nrequest_id\x18\x03 \x01(\x0b\x32\x14.kvraft.v1.RequestId\"V\n\x1b\x42\x61tchUpdateContactsResponse\x12)\n\x06header\x18\x01 \x01(\x0b\x32\x19.kvraft.v1.ResponseHeader\x12\x0c\n\x04\x65tag\x18\x02 \x01(\t\"\xa4\x01\n\x15UploadContactsRequest\x12\x0f\n\x07user_id\x18\x01 \x01(\t\x12\x30\n\x07updates\x18\x02 \x03(\x0b\x32\x18.kvraft.v1.ContactUpdateB\x05\xe0\xbb\x18\x90N\x12\x16\n\x0eremove_missing\x18\x03 \x01(\x08\x12(\n\nrequest_id\x18\x04 \x01(\x0b\x32\x14.kvraft.v1.RequestId:\x06\xa8\xbb\x18\x80\x80\n\"e\n\x16UploadContactsResponse\x12)\n\x06header\x18\x01 \x01(\x0b\x32\x19.kvraft.v1.ResponseHeader\x12\x0f\n\x07\x63hanged\x18\x02 \x01(\r\x12\x0f\n\x07removed\x18\x03 \x01(\r\"+\n\x10\x46indUsersRequest\x12\x17\n\x08user_ids\x18\x01 \x03(\tB\x05\xe0\xbb\x18\xe8\x07\"P\n\x11\x46indUsersResponse\x12)\n\x06header\x18\x01 \x01(\x0b\x32\x19.kvraft.v1.ResponseHeader\x12\x10\n\x08user_ids\x18\x02 \x03(\t\"{\n\x11GetContactRequest\x12\x0f\n\x07user_id\x18\x01 \x01(\t\x12\x12\n\ncontact_id\x18\x02 \x01(\t\x12+\n\x0b\x63onsistency\x18\x03 \x01(\x0e\x32\x16.kvraft.v1.Consistency\x12\x14\n\x0cmin_revision\x18\x04 \x01(\x04\"d\n\x12GetContactResponse\x12)\n\x06header\x18\x01 \x01(\x0b\x32\x19.kvraft.v1.ResponseHeader\x12#\n\x07\x63ontact\x18\x02 \x01(\x0b\x32\x12.kvraft.v1.Contact\"y\n\x14\x44\x65leteContactRequest\x12\x0f\n\x07user_id\x18\x01 \x01(\t\x12\x12\n\ncontact_id\x18\x02 \x01(\t\x12\x12\n\x04\x65tag\x18\x03 \x01(\tB\x04\xb0\xbb\x18\x14\x12(\n\nrequest_id\x18\x04 \x01(\x0b\x32\x14.kvraft.v1.RequestId\"S\n\x15\x44\x65leteContactResponse\x12)\n\x06header\x18\x01 \x01(\x0b\x32\x19.kvraft.v1.ResponseHeader\x12\x0f\n\x07\x64\x65leted\x18\x02 \x01(\x08\"\xc0\x01\n\x13ListContactsRequest\x12\x0f\n\x07user_id\x18\x01 \x01(\t\x12\x1b\n\x0esince_revision\x18\x02 \x01(\x04H\x00\x88\x01\x01\x12\x11\n\tpage_size\x18\x03 \x01(\r\x12\x12\n\npage_token\x18\x04 \x01(\t\x12+\n\x0b\x63onsistency\x18\x05 \x01(\x0e\x32\x16.kvraft.v1.Consistency\x12\x14\n\x0cmin_revision\x18\x06 \x01(\x04\x42\x11\n\x0f_since_revision\"\xac\x01\n\x14ListContactsResponse\x12)\n\x06header\x18\x01 \x01(\x0b\x32\x19.kvraft.v1.ResponseHeader\x12$\n\x08\x63ontacts\x18\x02 \x03(\x0b\x32\x12.kvraft.v1.Contact\x12\x13\n\x0b\x64\x65leted_ids\x18\x03 \x03(\t\x12\x17\n\x0fnext_page_token\x18\x04 \x01(\t\x12\x15\n\rsync_revision\x18\x05 \x01(\x04\"\x8d\x01\n\x10\x42lockUserRequest\x12\x0f\n\x07user_id\x18\x01 \x01(\t\x12\x18\n\nblocked_id\x18\x02 \x01(\tB\x04\xc0\xbb\x18\x01\x12$\n\x05scope\x18\x03 \x01(\x0e\x32\x15.kvraft.v1.BlockScope\x12(\n\nrequest_id\x18\x04 \x01(\x0b\x32\x14.kvraft.v1.RequestId\">\n\x11\x42lockUserResponse\x12)\n\x06header\x18\x01 \x01(\x0b\x32\x19.kvraft.v1.ResponseHeader\"c\n\x12UnblockUserRequest\x12\x0f\n\x07user_id\x18\x01 \x01(\t\x12\x12\n\nblocked_id\x18\x02 \x01(\t\x12(\n\nrequest_id\x18\x03 \x01(\x0b\x32\x14.kvraft.v1.RequestId\"S\n\x13UnblockUserResponse\x12)\n\x06header\x18\x01 \x01(\x0b\x32\x19.kvraft.v1.ResponseHeader\x12\x11\n\tunblocked\x18\x02 \x01(\x08\"\x94\x01\n\x17ListBlockedUsersRequest\x12\x0f\n\x07user_id\x18\x01 \x01(\t\x12\x11\n\tpage_size\x18\x02 \x01(\r\x12\x12\n\npage_token\x18\x03 \x01(\t\x12+\n\x0b\x63onsistency\x18\x04 \x01(\x0e\x32\x16.kvraft.v1.Consistency\x12\x14\n\x0cmin_revision\x18\x05 \x01(\x04\"\xa4\x01\n\x0b\x42lockedUser\x12\x0f\n\x07user_id\x18\x01 \x01(\t\x12$\n\x05scope\x18\x02 \x01(\x0e\x32\x15.kvraft.v1.BlockScope\x12.\n\nblock_time\x18\x03 \x01(\x0b\x32\x1a.google.protobuf.Timestamp\x12.\n\nwiden_time\x18\x04 \x01(\x0b\x32\x1a.google.protobuf.Timestamp\"\x8d\x01\n\x18ListBlockedUsersResponse\x12)\n\x06header\x18\x01 \x01(\x0b\x32\x19.kvraft.v1.ResponseHeader\x12-\n\rblocked_users\x18\x02 \x03(\x0b\x32\x16.kvraft.v1.BlockedUser\x12\x17\n\x0fnext_page_token\x18\x03 \x01(\t*d\n\nBlockScope\x12\x1b\n\x17\x42LOCK_SCOPE_UNSPECIFIED\x10\x00\x12\x16\n\x12\x42LOCK_SCOPE_DIRECT\x10\x01\x12!\n\x1d\x42LOCK_SCOPE_DIRECT_AND_GROUPS\x10\x02\x32\x93\x08\n\x0e\x43ontactService\x12\x65\n\rUpdateContact\x12\x1f.kvraft.v1.UpdateContactRequest\x1a .kvraft.v1.UpdateContactResponse\"\x11\xaa\xbb\x18\r\n\x07user_id\x18\x02 \x01\x12w\n\x13\x42\x61tchUpdateContacts\x12%.kvraft.v1.BatchUpdateContactsRequest\x1a&.kvraft.v1.BatchUpdateContactsResponse\"\x11\xaa\xbb\x18\r\n\x07user_id\x18\x02 \x01\x12j\n\x0eUploadContacts\x12 .kvraft.v1.UploadContactsRequest\x1a!.kvraft.v1.UploadContactsResponse\"\x13\xaa\xbb\x18\x0f\n\x07user_id\x18\x02 \x01(\t\x12]\n\tFindUsers\x12\x1b.kvraft.v1.FindUsersRequest\x1a\x1c.kvraft.v1.FindUsersResponse\"\x15\x90\x02\x01\xaa\xbb\x18\x0e\n\x08user_ids\x18\x01(\t\x12]\n\nGetContact\x12\x1c.kvraft.v1.GetContactRequest\x1a\x1d.kvraft.v1.GetContactResponse\"\x12\x90\x02\x01\xaa\xbb\x18\x0b\n\x07user_id\x18\x01\x12\x65\n\rDeleteContact\x12\x1f.kvraft.v1.DeleteContactRequest\x1a .kvraft.v1.DeleteContactResponse\"\x11\xaa\xbb\x18\r\n\x07user_id\x18\x02 \x02\x12\x63\n\x0cListContacts\x12\x1e.kvraft.v1.ListContactsRequest\x1a\x1f.kvraft.v1.ListContactsResponse\"\x12\x90\x02\x01\xaa\xbb\x18\x0b\n\x07user_id\x18\x01\x12Y\n\tBlockUser\x12\x1b.kvraft.v1.BlockUserRequest\x1a\x1c.kvraft.v1.BlockUserResponse\"\x11\xaa\xbb\x18\r\n\x07user_id\x18\x02 \x03\x12_\n\x0bUnblockUser\x12\x1d.kvraft.v1.UnblockUserRequest\x1a\x1e.kvraft.v1.UnblockUserResponse\"\x11\xaa\xbb\x18\r\n\x07user_id\x18\x02 \x02\x12o\n\x10ListBlockedUsers\x12\".kvraft.v1.ListBlockedUsersRequest\x1a#.kvraft.v1.ListBlockedUsersResponse\"\x12\x90\x02\x01\xaa\xbb\x18\x0b\n\x07user_id\x18\x01\x42\x33\n\rdev.kvraft.v1P\x01Z kvraft.dev/go/kvraft/v1;kvraftv1b\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
@@ -29,6 +29,12 @@ if not _descriptor._USE_C_DESCRIPTORS:
   _globals['DESCRIPTOR']._serialized_options = b'\n\rdev.kvraft.v1P\001Z kvraft.dev/go/kvraft/v1;kvraftv1'
   _globals['_BATCHUPDATECONTACTSREQUEST'].fields_by_name['updates']._loaded_options = None
   _globals['_BATCHUPDATECONTACTSREQUEST'].fields_by_name['updates']._serialized_options = b'\340\273\030\364\003'
+  _globals['_UPLOADCONTACTSREQUEST'].fields_by_name['updates']._loaded_options = None
+  _globals['_UPLOADCONTACTSREQUEST'].fields_by_name['updates']._serialized_options = b'\340\273\030\220N'
+  _globals['_UPLOADCONTACTSREQUEST']._loaded_options = None
+  _globals['_UPLOADCONTACTSREQUEST']._serialized_options = b'\250\273\030\200\200\n'
+  _globals['_FINDUSERSREQUEST'].fields_by_name['user_ids']._loaded_options = None
+  _globals['_FINDUSERSREQUEST'].fields_by_name['user_ids']._serialized_options = b'\340\273\030\350\007'
   _globals['_DELETECONTACTREQUEST'].fields_by_name['etag']._loaded_options = None
   _globals['_DELETECONTACTREQUEST'].fields_by_name['etag']._serialized_options = b'\260\273\030\024'
   _globals['_BLOCKUSERREQUEST'].fields_by_name['blocked_id']._loaded_options = None
@@ -37,6 +43,10 @@ if not _descriptor._USE_C_DESCRIPTORS:
   _globals['_CONTACTSERVICE'].methods_by_name['UpdateContact']._serialized_options = b'\252\273\030\r\n\007user_id\030\002 \001'
   _globals['_CONTACTSERVICE'].methods_by_name['BatchUpdateContacts']._loaded_options = None
   _globals['_CONTACTSERVICE'].methods_by_name['BatchUpdateContacts']._serialized_options = b'\252\273\030\r\n\007user_id\030\002 \001'
+  _globals['_CONTACTSERVICE'].methods_by_name['UploadContacts']._loaded_options = None
+  _globals['_CONTACTSERVICE'].methods_by_name['UploadContacts']._serialized_options = b'\252\273\030\017\n\007user_id\030\002 \001(\t'
+  _globals['_CONTACTSERVICE'].methods_by_name['FindUsers']._loaded_options = None
+  _globals['_CONTACTSERVICE'].methods_by_name['FindUsers']._serialized_options = b'\220\002\001\252\273\030\016\n\010user_ids\030\001(\t'
   _globals['_CONTACTSERVICE'].methods_by_name['GetContact']._loaded_options = None
   _globals['_CONTACTSERVICE'].methods_by_name['GetContact']._serialized_options = b'\220\002\001\252\273\030\013\n\007user_id\030\001'
   _globals['_CONTACTSERVICE'].methods_by_name['DeleteContact']._loaded_options = None
@@ -49,8 +59,8 @@ if not _descriptor._USE_C_DESCRIPTORS:
   _globals['_CONTACTSERVICE'].methods_by_name['UnblockUser']._serialized_options = b'\252\273\030\r\n\007user_id\030\002 \002'
   _globals['_CONTACTSERVICE'].methods_by_name['ListBlockedUsers']._loaded_options = None
   _globals['_CONTACTSERVICE'].methods_by_name['ListBlockedUsers']._serialized_options = b'\220\002\001\252\273\030\013\n\007user_id\030\001'
-  _globals['_BLOCKSCOPE']._serialized_start=2562
-  _globals['_BLOCKSCOPE']._serialized_end=2662
+  _globals['_BLOCKSCOPE']._serialized_start=2959
+  _globals['_BLOCKSCOPE']._serialized_end=3059
   _globals['_CONTACT']._serialized_start=157
   _globals['_CONTACT']._serialized_end=324
   _globals['_CONTACTUPDATE']._serialized_start=326
@@ -63,32 +73,40 @@ if not _descriptor._USE_C_DESCRIPTORS:
   _globals['_BATCHUPDATECONTACTSREQUEST']._serialized_end=811
   _globals['_BATCHUPDATECONTACTSRESPONSE']._serialized_start=813
   _globals['_BATCHUPDATECONTACTSRESPONSE']._serialized_end=899
-  _globals['_GETCONTACTREQUEST']._serialized_start=901
-  _globals['_GETCONTACTREQUEST']._serialized_end=1024
-  _globals['_GETCONTACTRESPONSE']._serialized_start=1026
-  _globals['_GETCONTACTRESPONSE']._serialized_end=1126
-  _globals['_DELETECONTACTREQUEST']._serialized_start=1128
-  _globals['_DELETECONTACTREQUEST']._serialized_end=1249
-  _globals['_DELETECONTACTRESPONSE']._serialized_start=1251
-  _globals['_DELETECONTACTRESPONSE']._serialized_end=1334
-  _globals['_LISTCONTACTSREQUEST']._serialized_start=1337
-  _globals['_LISTCONTACTSREQUEST']._serialized_end=1529
-  _globals['_LISTCONTACTSRESPONSE']._serialized_start=1532
-  _globals['_LISTCONTACTSRESPONSE']._serialized_end=1704
-  _globals['_BLOCKUSERREQUEST']._serialized_start=1707
-  _globals['_BLOCKUSERREQUEST']._serialized_end=1848
-  _globals['_BLOCKUSERRESPONSE']._serialized_start=1850
-  _globals['_BLOCKUSERRESPONSE']._serialized_end=1912
-  _globals['_UNBLOCKUSERREQUEST']._serialized_start=1914
-  _globals['_UNBLOCKUSERREQUEST']._serialized_end=2013
-  _globals['_UNBLOCKUSERRESPONSE']._serialized_start=2015
-  _globals['_UNBLOCKUSERRESPONSE']._serialized_end=2098
-  _globals['_LISTBLOCKEDUSERSREQUEST']._serialized_start=2101
-  _globals['_LISTBLOCKEDUSERSREQUEST']._serialized_end=2249
-  _globals['_BLOCKEDUSER']._serialized_start=2252
-  _globals['_BLOCKEDUSER']._serialized_end=2416
-  _globals['_LISTBLOCKEDUSERSRESPONSE']._serialized_start=2419
-  _globals['_LISTBLOCKEDUSERSRESPONSE']._serialized_end=2560
-  _globals['_CONTACTSERVICE']._serialized_start=2665
-  _globals['_CONTACTSERVICE']._serialized_end=3505
+  _globals['_UPLOADCONTACTSREQUEST']._serialized_start=902
+  _globals['_UPLOADCONTACTSREQUEST']._serialized_end=1066
+  _globals['_UPLOADCONTACTSRESPONSE']._serialized_start=1068
+  _globals['_UPLOADCONTACTSRESPONSE']._serialized_end=1169
+  _globals['_FINDUSERSREQUEST']._serialized_start=1171
+  _globals['_FINDUSERSREQUEST']._serialized_end=1214
+  _globals['_FINDUSERSRESPONSE']._serialized_start=1216
+  _globals['_FINDUSERSRESPONSE']._serialized_end=1296
+  _globals['_GETCONTACTREQUEST']._serialized_start=1298
+  _globals['_GETCONTACTREQUEST']._serialized_end=1421
+  _globals['_GETCONTACTRESPONSE']._serialized_start=1423
+  _globals['_GETCONTACTRESPONSE']._serialized_end=1523
+  _globals['_DELETECONTACTREQUEST']._serialized_start=1525
+  _globals['_DELETECONTACTREQUEST']._serialized_end=1646
+  _globals['_DELETECONTACTRESPONSE']._serialized_start=1648
+  _globals['_DELETECONTACTRESPONSE']._serialized_end=1731
+  _globals['_LISTCONTACTSREQUEST']._serialized_start=1734
+  _globals['_LISTCONTACTSREQUEST']._serialized_end=1926
+  _globals['_LISTCONTACTSRESPONSE']._serialized_start=1929
+  _globals['_LISTCONTACTSRESPONSE']._serialized_end=2101
+  _globals['_BLOCKUSERREQUEST']._serialized_start=2104
+  _globals['_BLOCKUSERREQUEST']._serialized_end=2245
+  _globals['_BLOCKUSERRESPONSE']._serialized_start=2247
+  _globals['_BLOCKUSERRESPONSE']._serialized_end=2309
+  _globals['_UNBLOCKUSERREQUEST']._serialized_start=2311
+  _globals['_UNBLOCKUSERREQUEST']._serialized_end=2410
+  _globals['_UNBLOCKUSERRESPONSE']._serialized_start=2412
+  _globals['_UNBLOCKUSERRESPONSE']._serialized_end=2495
+  _globals['_LISTBLOCKEDUSERSREQUEST']._serialized_start=2498
+  _globals['_LISTBLOCKEDUSERSREQUEST']._serialized_end=2646
+  _globals['_BLOCKEDUSER']._serialized_start=2649
+  _globals['_BLOCKEDUSER']._serialized_end=2813
+  _globals['_LISTBLOCKEDUSERSRESPONSE']._serialized_start=2816
+  _globals['_LISTBLOCKEDUSERSRESPONSE']._serialized_end=2957
+  _globals['_CONTACTSERVICE']._serialized_start=3062
+  _globals['_CONTACTSERVICE']._serialized_end=4105
 # @@protoc_insertion_point(module_scope)

@@ -86,6 +86,42 @@ class BatchUpdateContactsResponse(_message.Message):
     etag: str
     def __init__(self, header: _Optional[_Union[_common_pb2.ResponseHeader, _Mapping]] = ..., etag: _Optional[str] = ...) -> None: ...
 
+class UploadContactsRequest(_message.Message):
+    __slots__ = ("user_id", "updates", "remove_missing", "request_id")
+    USER_ID_FIELD_NUMBER: _ClassVar[int]
+    UPDATES_FIELD_NUMBER: _ClassVar[int]
+    REMOVE_MISSING_FIELD_NUMBER: _ClassVar[int]
+    REQUEST_ID_FIELD_NUMBER: _ClassVar[int]
+    user_id: str
+    updates: _containers.RepeatedCompositeFieldContainer[ContactUpdate]
+    remove_missing: bool
+    request_id: _common_pb2.RequestId
+    def __init__(self, user_id: _Optional[str] = ..., updates: _Optional[_Iterable[_Union[ContactUpdate, _Mapping]]] = ..., remove_missing: _Optional[bool] = ..., request_id: _Optional[_Union[_common_pb2.RequestId, _Mapping]] = ...) -> None: ...
+
+class UploadContactsResponse(_message.Message):
+    __slots__ = ("header", "changed", "removed")
+    HEADER_FIELD_NUMBER: _ClassVar[int]
+    CHANGED_FIELD_NUMBER: _ClassVar[int]
+    REMOVED_FIELD_NUMBER: _ClassVar[int]
+    header: _common_pb2.ResponseHeader
+    changed: int
+    removed: int
+    def __init__(self, header: _Optional[_Union[_common_pb2.ResponseHeader, _Mapping]] = ..., changed: _Optional[int] = ..., removed: _Optional[int] = ...) -> None: ...
+
+class FindUsersRequest(_message.Message):
+    __slots__ = ("user_ids",)
+    USER_IDS_FIELD_NUMBER: _ClassVar[int]
+    user_ids: _containers.RepeatedScalarFieldContainer[str]
+    def __init__(self, user_ids: _Optional[_Iterable[str]] = ...) -> None: ...
+
+class FindUsersResponse(_message.Message):
+    __slots__ = ("header", "user_ids")
+    HEADER_FIELD_NUMBER: _ClassVar[int]
+    USER_IDS_FIELD_NUMBER: _ClassVar[int]
+    header: _common_pb2.ResponseHeader
+    user_ids: _containers.RepeatedScalarFieldContainer[str]
+    def __init__(self, header: _Optional[_Union[_common_pb2.ResponseHeader, _Mapping]] = ..., user_ids: _Optional[_Iterable[str]] = ...) -> None: ...
+
 class GetContactRequest(_message.Message):
     __slots__ = ("user_id", "contact_id", "consistency", "min_revision")
     USER_ID_FIELD_NUMBER: _ClassVar[int]

@@ -7,8 +7,8 @@ from kvraft.v1 import contact_pb2 as kvraft_dot_v1_dot_contact__pb2
 
 
 class ContactServiceStub:
-    """Manages contacts and block lists. Served by every node. Every RPC returns NOT_FOUND with reason
-    USER_NOT_FOUND unless the user has a registered device.
+    """Manages contacts and block lists. Served by every node. A request with a `user_id` returns NOT_FOUND
+    with reason USER_NOT_FOUND unless that user has a registered device.
     """
 
     def __init__(self, channel):
@@ -26,6 +26,16 @@ class ContactServiceStub:
                 '/kvraft.v1.ContactService/BatchUpdateContacts',
                 request_serializer=kvraft_dot_v1_dot_contact__pb2.BatchUpdateContactsRequest.SerializeToString,
                 response_deserializer=kvraft_dot_v1_dot_contact__pb2.BatchUpdateContactsResponse.FromString,
+                _registered_method=True)
+        self.UploadContacts = channel.unary_unary(
+                '/kvraft.v1.ContactService/UploadContacts',
+                request_serializer=kvraft_dot_v1_dot_contact__pb2.UploadContactsRequest.SerializeToString,
+                response_deserializer=kvraft_dot_v1_dot_contact__pb2.UploadContactsResponse.FromString,
+                _registered_method=True)
+        self.FindUsers = channel.unary_unary(
+                '/kvraft.v1.ContactService/FindUsers',
+                request_serializer=kvraft_dot_v1_dot_contact__pb2.FindUsersRequest.SerializeToString,
+                response_deserializer=kvraft_dot_v1_dot_contact__pb2.FindUsersResponse.FromString,
                 _registered_method=True)
         self.GetContact = channel.unary_unary(
                 '/kvraft.v1.ContactService/GetContact',
@@ -60,13 +70,14 @@ class ContactServiceStub:
 
 
 class ContactServiceServicer:
-    """Manages contacts and block lists. Served by every node. Every RPC returns NOT_FOUND with reason
-    USER_NOT_FOUND unless the user has a registered device.
+    """Manages contacts and block lists. Served by every node. A request with a `user_id` returns NOT_FOUND
+    with reason USER_NOT_FOUND unless that user has a registered device.
     """
 
     def UpdateContact(self, request, context):
         """Creates or updates a contact. A mismatched `etag` returns ABORTED with reason ETAG_MISMATCH.
-        Exceeding 10,000 contacts returns RESOURCE_EXHAUSTED with reason TOO_MANY_CONTACTS.
+        Exceeding 10,000 contacts returns RESOURCE_EXHAUSTED with reason TOO_MANY_CONTACTS. From feature
+        level 9, an update that changes no field keeps the contact's etag, and is not listed as a change.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -75,6 +86,23 @@ class ContactServiceServicer:
     def BatchUpdateContacts(self, request, context):
         """Atomically creates or updates up to 500 contacts in one revision. Errors are the same as for
         UpdateContact.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def UploadContacts(self, request, context):
+        """Makes the contacts match an address book of up to 10,000 entries, and writes only the differences.
+        Validation and the limit of contacts precede the first write. The call is not atomic: repeat it
+        after an unknown outcome. It cannot be part of a Pipeline batch.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def FindUsers(self, request, context):
+        """Returns which of up to 1,000 IDs belong to users. The caller needs read access to each, so an end
+        user can ask only about their own. The call fails if one of their cells is unavailable.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -96,7 +124,7 @@ class ContactServiceServicer:
 
     def ListContacts(self, request, context):
         """Lists contacts by ID, or the changes after `since_revision`. A revision that is in the future or
-        predates the last 10,000 deletions returns OUT_OF_RANGE with reason RESYNC_REQUIRED; list all
+        predates about the last 10,000 deletions returns OUT_OF_RANGE with reason RESYNC_REQUIRED; list all
         contacts again in that case. Later pages reflect concurrent writes, so apply pages in order.
 
         A revision from before the user's oldest device or a restore also returns RESYNC_REQUIRED. A
@@ -144,6 +172,16 @@ def add_ContactServiceServicer_to_server(servicer, server):
                     request_deserializer=kvraft_dot_v1_dot_contact__pb2.BatchUpdateContactsRequest.FromString,
                     response_serializer=kvraft_dot_v1_dot_contact__pb2.BatchUpdateContactsResponse.SerializeToString,
             ),
+            'UploadContacts': grpc.unary_unary_rpc_method_handler(
+                    servicer.UploadContacts,
+                    request_deserializer=kvraft_dot_v1_dot_contact__pb2.UploadContactsRequest.FromString,
+                    response_serializer=kvraft_dot_v1_dot_contact__pb2.UploadContactsResponse.SerializeToString,
+            ),
+            'FindUsers': grpc.unary_unary_rpc_method_handler(
+                    servicer.FindUsers,
+                    request_deserializer=kvraft_dot_v1_dot_contact__pb2.FindUsersRequest.FromString,
+                    response_serializer=kvraft_dot_v1_dot_contact__pb2.FindUsersResponse.SerializeToString,
+            ),
             'GetContact': grpc.unary_unary_rpc_method_handler(
                     servicer.GetContact,
                     request_deserializer=kvraft_dot_v1_dot_contact__pb2.GetContactRequest.FromString,
@@ -183,8 +221,8 @@ def add_ContactServiceServicer_to_server(servicer, server):
 
  # This class is part of an EXPERIMENTAL API.
 class ContactService:
-    """Manages contacts and block lists. Served by every node. Every RPC returns NOT_FOUND with reason
-    USER_NOT_FOUND unless the user has a registered device.
+    """Manages contacts and block lists. Served by every node. A request with a `user_id` returns NOT_FOUND
+    with reason USER_NOT_FOUND unless that user has a registered device.
     """
 
     @staticmethod
@@ -231,6 +269,60 @@ class ContactService:
             '/kvraft.v1.ContactService/BatchUpdateContacts',
             kvraft_dot_v1_dot_contact__pb2.BatchUpdateContactsRequest.SerializeToString,
             kvraft_dot_v1_dot_contact__pb2.BatchUpdateContactsResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def UploadContacts(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/kvraft.v1.ContactService/UploadContacts',
+            kvraft_dot_v1_dot_contact__pb2.UploadContactsRequest.SerializeToString,
+            kvraft_dot_v1_dot_contact__pb2.UploadContactsResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def FindUsers(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/kvraft.v1.ContactService/FindUsers',
+            kvraft_dot_v1_dot_contact__pb2.FindUsersRequest.SerializeToString,
+            kvraft_dot_v1_dot_contact__pb2.FindUsersResponse.FromString,
             options,
             channel_credentials,
             insecure,

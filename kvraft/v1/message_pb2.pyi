@@ -195,18 +195,20 @@ class MessageEvent(_message.Message):
         __slots__ = ()
         def __init__(self) -> None: ...
     class Synchronize(_message.Message):
-        __slots__ = ("peer_id", "group_id", "after_revision", "deferrable", "lost_messages")
+        __slots__ = ("peer_id", "group_id", "after_revision", "deferrable", "lost_messages", "account_changed")
         PEER_ID_FIELD_NUMBER: _ClassVar[int]
         GROUP_ID_FIELD_NUMBER: _ClassVar[int]
         AFTER_REVISION_FIELD_NUMBER: _ClassVar[int]
         DEFERRABLE_FIELD_NUMBER: _ClassVar[int]
         LOST_MESSAGES_FIELD_NUMBER: _ClassVar[int]
+        ACCOUNT_CHANGED_FIELD_NUMBER: _ClassVar[int]
         peer_id: str
         group_id: str
         after_revision: int
         deferrable: bool
         lost_messages: int
-        def __init__(self, peer_id: _Optional[str] = ..., group_id: _Optional[str] = ..., after_revision: _Optional[int] = ..., deferrable: _Optional[bool] = ..., lost_messages: _Optional[int] = ...) -> None: ...
+        account_changed: bool
+        def __init__(self, peer_id: _Optional[str] = ..., group_id: _Optional[str] = ..., after_revision: _Optional[int] = ..., deferrable: _Optional[bool] = ..., lost_messages: _Optional[int] = ..., account_changed: _Optional[bool] = ...) -> None: ...
     class GroupUpdate(_message.Message):
         __slots__ = ("fields", "title")
         FIELDS_FIELD_NUMBER: _ClassVar[int]

@@ -270,6 +270,8 @@ MODULES: dict[str, list[Entry]] = {
         Result("BlockedUser", optional="widen_time", defaults_from="widen_time", compare_defaults=False),
         Result("UpdateContactResult"),
         Result("UpdateContactsResult", "BatchUpdateContactsResponse"),
+        Result("UploadContactsResult"),
+        Result("FindUsersResult"),
         Result("GetContactResult"),
         Result("DeleteContactResult"),
         Result(

@@ -8,7 +8,7 @@ from bench.limits.catalog import DESTROYS, PAGES, State
 from bench.limits.cell import Cell, Fields, timestamp, user_data
 from kvraft.api import limits
 
-UPDATES_MAX, PRESENCES_MAX, WATCHED_PRESENCES_MAX = 500, 100, 500
+UPDATES_MAX, PRESENCES_MAX, WATCHED_PRESENCES_MAX, FOUND_USERS_MAX = 500, 100, 500, 1_000
 FIRST = user_ids(1)[0]
 _VISIBILITY = {
     "settings": {"presence_visibility": "PRESENCE_VISIBILITY_CONTACTS"},
@@ -90,6 +90,23 @@ async def largest(cell: Cell) -> None:
     await cell.call("BatchUpdateContacts", user_id=ANN, updates=_updates(user_ids(UPDATES_MAX), "b"))
 
 
+@full_account.case("UploadContacts", DESTROYS)
+async def other_book(cell: Cell) -> None:
+    """Replaces every contact, with the most values that a request can have."""
+    contact = {
+        "display_name": "n" * 128,
+        "favorite": True,
+        "mute_until": timestamp(cell.now_ms() + users.YEAR_MS),
+    }
+    mask = {"paths": ["display_name", "favorite", "mute_until", "data"]}
+    updates = [
+        {"contact": {"contact_id": f"other{each}", "data": DATA[:128], **contact}, "update_mask": mask}
+        for each in range(cell.scaled(limits.CONTACTS_MAX))
+    ]
+    await cell.call("UploadContacts", user_id=ANN, updates=updates, remove_missing=True)
+
+
+full_account.call("FindUsers", user_ids=user_ids(FOUND_USERS_MAX))
 full_account.call("UpdateContact", user_id=ANN, update=_updates([FIRST], "c")[0])
 full_account.call("DeleteContact", user_id=ANN, contact_id=FIRST)
 full_account.call("BlockUser", user_id=ANN, blocked_id=BOB, scope="BLOCK_SCOPE_DIRECT_AND_GROUPS")

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from datetime import datetime
+from pathlib import Path
 from typing import TYPE_CHECKING
 
 import click
@@ -14,7 +15,7 @@ from kvctl.arguments.parameters import BYTES, REVISION
 from kvctl.arguments.units import TIME
 from kvctl.cluster.connection import connect
 from kvctl.groups import CommandGroup
-from kvctl.input_output import typed_value
+from kvctl.input_output import INPUT, typed_value
 from kvctl.printing.output import Columns, Table, show, show_each
 from kvctl.settings import Command, Settings, pass_settings
 
@@ -40,7 +41,7 @@ _CHANGES: Columns[Contact | str] = {
     **{name: _unless_deleted(value_of) for name, value_of in _COLUMNS.items()},
     "CONTACT": lambda each: to_cell(each if isinstance(each, str) else each.contact_id),
 }
-"""Of a synchronisation: of a contact that was deleted there is only its id."""
+"""The columns of `sync`. A deleted contact is given as its ID."""
 _BLOCKED: Columns[BlockedUser] = {
     "USER": lambda each: to_cell(each.user_id),
     "SCOPE": lambda each: each.scope,
@@ -120,6 +121,45 @@ def set_(
     with connect(settings) as client:
         updated = client.contacts.update(user_id, update)
     show(settings, updated, f"etag {updated.contact.etag}")
+
+
+@contact.command(cls=Command)
+@click.argument("user_id", metavar="USER")
+@click.argument("file", type=INPUT)
+@click.option("--remove-missing", is_flag=True, help="Delete the contacts that FILE does not name.")
+@pass_settings
+def upload(settings: Settings, *, user_id: str, file: Path, remove_missing: bool) -> None:
+    """Make a user's contacts match an address book.
+
+    FILE (- for stdin) has up to 10,000 JSON lines, as `contact list -o json` prints them: contact_id, and any
+    of display_name, favorite, mute_until and data or data_b64. Omitted and null fields are unchanged. A bad
+    line stops the command before it changes anything.
+
+    \b
+    echo '{"contact_id": "bob", "display_name": "Bob"}' | kvctl contact upload alice - --remove-missing
+    """
+    from kvctl.import_export import contact_lines
+
+    updates = contact_lines.read(file)
+    if not updates:  # as after a failed command in a pipe, which must not delete every contact
+        raise click.UsageError("the file has no contacts")
+    with connect(settings) as client:
+        uploaded = client.contacts.upload(user_id, updates, remove_missing=remove_missing)
+    show(settings, uploaded, f"{uploaded.changed:,} changed, {uploaded.removed:,} removed")
+
+
+@contact.command("find-users", cls=Command)
+@click.argument("user_ids", metavar="ID...", nargs=-1, required=True)
+@pass_settings
+def find_users(settings: Settings, *, user_ids: tuple[str, ...]) -> None:
+    """Print which of up to 1,000 IDs belong to users.
+
+    \b
+    kvctl contact find-users alice bob
+    """
+    with connect(settings) as client:
+        found = client.contacts.find_users(user_ids)
+    show(settings, found, *map(to_cell, found.user_ids))
 
 
 @contact.command(cls=Command)

@@ -3,6 +3,7 @@
 json_lines          parsing that both formats share
 key_lines           the format of keys
 message_lines       the format of messages
+contact_lines       the format of an address book
 sources             reads keys from files, etcd and Redis
 message_import      the resumable import of messages
 history_lines       the format of history

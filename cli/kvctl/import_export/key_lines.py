@@ -65,7 +65,7 @@ def deadline_after(ttl_s: float | None) -> float | None:
 
 def parse(fields: Fields) -> Record:
     """Reads a line. Raises BadLineError."""
-    key = _data(fields, "key")
+    key = data_of(fields, "key")
     if (kind := fields.text("type", "string")).lower() != "string":
         raise BadLineError(f"key {key[:80]!r} has the unsupported type {kind}")
     if _is_from_etcdctl(fields):
@@ -83,7 +83,7 @@ def parse(fields: Fields) -> Record:
             f"key {key[:80]!r} has a lease, whose TTL `ls` does not print; use 'kvctl export', or make such "
             "keys permanent with --ignore-field lease_id"
         )
-    return Record(key, _data(fields, "value"), deadline_s, is_leased)
+    return Record(key, data_of(fields, "value"), deadline_s, is_leased)
 
 
 def _is_from_etcdctl(fields: Fields) -> bool:
@@ -102,7 +102,7 @@ def _field(name: str, data: bytes) -> dict[str, str]:
         return {f"{name}_b64": base64.b64encode(data).decode()}
 
 
-def _data(fields: Fields, name: str) -> bytes:
+def data_of(fields: Fields, name: str) -> bytes:
     """`ls -o json` prints two forms of the same bytes. They differ if only one was edited."""
     forms = {}
     if name in fields:

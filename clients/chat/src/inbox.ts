@@ -129,6 +129,7 @@ export class Inbox {
       this.#synchronizer.endWatch();
       return;
     }
+    if (event?.case === "synchronize" && event.value.accountChanged) this.#synchronizer.noteAccountChange();
     recordLosses(model.store, message);
     let isIncomplete = false;
     model.live(() => {

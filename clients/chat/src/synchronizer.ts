@@ -79,6 +79,8 @@ export class Synchronizer {
   #dueTime = 0;
   #pacedTime = 0;
   #incompleteResponses = 0;
+  /** Counts the reported changes of the account. A read that overlaps one is repeated. */
+  #accountChanges = 0;
   #isAwake = false;
   /** Whether a snapshot has more pages. Other reads run between them, so that its first conversations can be used. */
   #isInSnapshot = false;
@@ -174,6 +176,14 @@ export class Synchronizer {
     return this.#request(() => loadContacts(this.#session).then(() => loadPrivacy(this.#session)));
   }
 
+  /** Reads the contacts again, and the blocks and the privacy setting once they have a subscriber. */
+  noteAccountChange(): void {
+    this.#accountChanges++;
+    this.#done.delete("contacts");
+    this.#done.delete("privacy");
+    this.wake();
+  }
+
   async #pause(until: number): Promise<void> {
     if (!this.#isAwake) await this.#alarm.wait(until - Date.now());
     this.#isAwake = false;
@@ -222,7 +232,12 @@ export class Synchronizer {
     const { model } = session;
     const jobs: Job[] = [];
     const once = (name: string, read: (session: Session) => Promise<void>) => {
-      if (!this.#done.has(name)) jobs.push([name, () => read(session).then(() => void this.#done.add(name))]);
+      const run = async () => {
+        const changes = this.#accountChanges;
+        await read(session);
+        if (changes === this.#accountChanges) this.#done.add(name);
+      };
+      if (!this.#done.has(name)) jobs.push([name, run]);
     };
     once("contacts", loadContacts);
     for (const interest of this.#host.interests()) {
@@ -232,7 +247,7 @@ export class Synchronizer {
       if (interest.startsWith("timeline") && !loaded) jobs.push([interest, (replay) => open(session, key, replay)]);
       else if (interest.startsWith("timeline") && lacksMarkers) jobs.push([interest, () => loadMarkers(session, key)]);
       if (interest.startsWith("members") && !hasMembers) jobs.push([interest, () => loadMembers(session, key)]);
-      if (interest.startsWith("account")) once(interest, loadPrivacy);
+      if (interest.startsWith("account")) once("privacy", loadPrivacy);
       if (interest.startsWith("quote")) jobs.push(...this.#quoteJobs(key));
     }
     return jobs;

@@ -151,7 +151,7 @@ export interface Chat {
   setBlocked(userId: string, blocked: boolean, options?: { groups?: boolean }): Promise<void>;
   /** Sets who can see the user's presence. */
   setPresenceVisibility(visibility: PresenceVisibility): Promise<void>;
-  /** Reads `account` again. Another device's changes to it otherwise appear only after a reconnect. */
+  /** Reads `account` now, even without a subscriber. With one, other devices' changes appear automatically. */
   refreshAccount(): Promise<void>;
   /** Sets this device's push token, or deletes it with `undefined`. It is stored, and sent once connected. */
   setPushToken(token: PushToken | undefined): Promise<void>;

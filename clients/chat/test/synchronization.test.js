@@ -615,6 +615,18 @@ test("contacts name conversations, and are read again if the server has dropped 
   assert.deepEqual([bob.state.get().title, chat.account.get().contacts], ["bob", []]);
 });
 
+test("another device's change of the account appears at once", async (t) => {
+  const gateway = new Gateway(t);
+  const { chat, bob } = await gateway.openBob();
+  t.after(chat.account.subscribe(() => {}));
+  await gateway.advance(1_000);
+  gateway.handlers.ListContacts = () => ({ contacts: [{ contactId: "bob", displayName: "Robert" }], syncRevision: 9n });
+  gateway.handlers.ListBlockedUsers = () => ({ blockedUsers: [{ userId: "eve" }] });
+  await gateway.send({ deliveries: [{ ...event(0, "synchronize", { accountChanged: true }), ephemeral: true }] });
+  assert.equal(bob.state.get().title, "Robert");
+  assert.deepEqual(chat.account.get().blocked, ["eve"]);
+});
+
 test("catching up on 10 changes costs the same with 100 and 10,000 conversations", async (t) => {
   const gateway = new Gateway(t);
   const target = (number) => ({ case: "peerId", value: `user${number}` });

@@ -133,16 +133,35 @@ func (c *Client) Invoke(
 		ctx, cancel = context.WithTimeout(ctx, c.nodes.timeout+waitOf(request))
 		defer cancel()
 	}
-	if revoke, ok := request.(*kvraftv1.RevokeSessionsRequest); ok && revoke != nil && !hasRequestID(revoke) {
-		// Not batched: the node may hold the response for a second, which would delay other writes.
-		revoke = proto.CloneOf(revoke)
-		revoke.RequestId = &kvraftv1.RequestId{IdempotencyKey: []byte(rand.Text())}
-		request = revoke
-	}
+	request = withOwnKey(request)
 	if batched := newCall(request, reply); batched != nil {
 		return c.pipeline.do(ctx, batched)
 	}
 	return c.nodes.invoke(ctx, method, request, reply, options...)
+}
+
+// withOwnKey gives an idempotency key to the writes that are not batched. The node may hold the response of a
+// revocation for a second, which would delay other writes, and an upload of contacts takes several commands.
+func withOwnKey(request any) any {
+	switch original := request.(type) {
+	case *kvraftv1.RevokeSessionsRequest:
+		if original != nil && original.RequestId == nil {
+			keyed := proto.CloneOf(original)
+			keyed.RequestId = randomKey()
+			return keyed
+		}
+	case *kvraftv1.UploadContactsRequest:
+		if original != nil && original.RequestId == nil {
+			keyed := proto.CloneOf(original)
+			keyed.RequestId = randomKey()
+			return keyed
+		}
+	}
+	return request
+}
+
+func randomKey() *kvraftv1.RequestId {
+	return &kvraftv1.RequestId{IdempotencyKey: []byte(rand.Text())}
 }
 
 // NewStream opens a stream to the current node. Unlike Receive and Watch, it does not fail over.

@@ -10,6 +10,7 @@ import {
 
 import { expiredError, KvraftError, rpcError, withoutOutcome } from "./errors.js";
 import { RequestIdSchema } from "./gen/kvraft/v1/common_pb.js";
+import { UploadContactsRequestSchema } from "./gen/kvraft/v1/contact_pb.js";
 import { BatchSendMessagesResponseSchema, SendMessageRequestSchema } from "./gen/kvraft/v1/message_pb.js";
 import { RevokeSessionsRequestSchema } from "./gen/kvraft/v1/session_pb.js";
 import type { Node } from "./node.js";
@@ -84,9 +85,13 @@ export function waitOf(request: object): number {
   return Math.min(Math.max(0, wait), WAIT_MS_MAX);
 }
 
-/** Keeps RevokeSessions out of batches by giving it an idempotency key: the node may hold its response for a second. */
+/**
+ * Gives an idempotency key to the writes that are not batched. The node may hold the response of a revocation for a
+ * second, and an upload of contacts takes several commands.
+ */
 export function withOwnKey<R extends object>(request: R): R {
-  if (!isMessage(request, RevokeSessionsRequestSchema) || hasRequestId(request)) return request;
+  const isAlone = isMessage(request, RevokeSessionsRequestSchema) || isMessage(request, UploadContactsRequestSchema);
+  if (!isAlone || hasRequestId(request)) return request;
   return { ...request, requestId: create(RequestIdSchema, { idempotencyKey: randomBytes(16) }) };
 }
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import AsyncGenerator, MutableMapping
+from collections.abc import AsyncGenerator, Awaitable, Callable, MutableMapping
 from contextlib import aclosing
 from dataclasses import dataclass
 
@@ -12,9 +12,9 @@ import grpc
 
 from kvraft.client.errors import Compacted, DeadlineExceeded, ResourceExhausted, Unavailable
 from kvraft.client.kv.keys import KeyRange
-from kvraft.client.kv.keyspace import Kv
 from kvraft.client.kv.range_stream import STREAM_RANGE
-from kvraft.client.kv.watch import EventBatch, KeyFeed
+from kvraft.client.kv.results import RangePage
+from kvraft.client.kv.watch import EventBatch, KeyFeed, Watch
 from kvraft.client.results import KeyValue
 from kvraft.client.wire.endpoint import answer
 from kvraft.client.wire.failover import Failover
@@ -49,15 +49,16 @@ class KeySnapshot:
 
 
 async def follow_keys(
-    kv: Kv, failover: Failover, keys: KeyRange, start_revision: int
+    failover: Failover, watch: Watch, read_page: Callable[[], Awaitable[RangePage]]
 ) -> AsyncGenerator[KeySnapshot | EventBatch, None]:
-    """Implements `Kv.follow`."""
-    feed = KeyFeed(kv.watch(keys, start_revision=start_revision))
-    needs_snapshot, has_reached_cluster = not start_revision, False
+    """Implements `Kv.follow`. `read_page` is a linearizable read, which gives the current revision."""
+    feed = KeyFeed(watch)
+    needs_snapshot, has_reached_cluster = not watch.start_revision, False
     while True:
         try:
-            if needs_snapshot or await _is_in_future(kv, keys, feed.position):
-                snapshot = await _read_snapshot(failover, keys)
+            # A position in the future is from another cluster. A watch would skip every change up to it.
+            if needs_snapshot or feed.position > (await read_page()).header.revision + 1:
+                snapshot = await _read_snapshot(failover, watch.keys)
                 feed.position, needs_snapshot = snapshot.resume_revision, False
                 yield snapshot
                 del snapshot  # it may be large, and the watch runs indefinitely
@@ -72,13 +73,6 @@ async def follow_keys(
                 raise
             logging.getLogger("kvraft.client").warning("Following keys is interrupted; retrying: %s", error)
             await asyncio.sleep(RETRY_S)
-
-
-async def _is_in_future(kv: Kv, keys: KeyRange, position: int) -> bool:
-    """Returns whether a position is beyond the next revision. It then comes from another cluster, and a watch
-    would skip every change up to it."""
-    page = await kv.range(keys, page_size=1, keys_only=True)
-    return position > page.header.revision + 1
 
 
 async def _read_snapshot(failover: Failover, keys: KeyRange) -> KeySnapshot:

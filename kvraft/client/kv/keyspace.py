@@ -223,8 +223,8 @@ class Kv:
         Once it has reached the cluster, it retries through any outage or overload, and logs a warning."""
         from kvraft.client.kv.follow import follow_keys
 
-        wanted = KeyRange.single(keys) if isinstance(keys, bytes) else keys
-        return follow_keys(self, self._failover, wanted, start_revision)
+        watch = self.watch(keys, start_revision=start_revision)
+        return follow_keys(self._failover, watch, lambda: self.range(watch.keys, page_size=1, keys_only=True))
 
     async def compare_and_set(
         self,

@@ -175,6 +175,10 @@ class SynchronizeRequired:
     lost_messages: int = 0
     """Number of missed messages that the history may lack, apart from silent ones. It includes those of an
     unacknowledged event that this one has replaced."""
+    account_changed: bool = False
+    """Whether the user's contacts, blocks or settings may have changed, so that the device should also read
+    those. Such an event is ephemeral, and needs `Attach.reaction_events` or
+    `Hello.ephemeral_read_receipts`."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -239,6 +243,7 @@ def event_of(message: message_pb2.MessageEvent) -> MessageEvent:
                 message.synchronize.group_id,
                 message.synchronize.after_revision,
                 message.synchronize.lost_messages,
+                message.synchronize.account_changed,
             )
         case _:
             return UnknownEvent()

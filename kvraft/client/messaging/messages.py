@@ -303,7 +303,7 @@ class Messages:
         becomes a dead letter.
 
         With `reaction_events`, the device also receives `ReactionChanged` events while it is connected, and
-        `SynchronizeRequired` if it may have missed some.
+        `SynchronizeRequired` if it may have missed some, or if the contacts, blocks or settings have changed.
         """
         session: DeviceSession
         if epoch is None:

@@ -483,7 +483,7 @@ class Reception:
     def _note_lost_events(self) -> None:
         """Asks a device that may have missed reactions to synchronize, once for each backlog."""
         if self._reaction_events and self._detach is None:
-            request = Delivery.of(request_to_synchronize(self.user_id))
+            request = Delivery.of(request_to_synchronize(self.user_id, account=True))
             if not self._messages or self._messages[-1].delivery != request:
                 self._messages.append(ReceivedMessage(self, request))
                 self._ready.set()

@@ -15,6 +15,8 @@ class SyncContacts(Blocking[Contacts]):
 
     update = blocking(Contacts.update)
     update_many = blocking(Contacts.update_many)
+    upload = blocking(Contacts.upload)
+    find_users = blocking(Contacts.find_users)
     get = blocking(Contacts.get)
     delete = blocking(Contacts.delete)
     list = blocking(Contacts.list)

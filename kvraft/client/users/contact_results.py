@@ -113,13 +113,45 @@ class UpdateContactsResult:
     header: Header
     """Response header with the revision of the change."""
     etag: str
-    """New etag of all updated contacts."""
+    """New etag of the contacts that changed, or empty if none did."""
 
     @classmethod
     def of(
         cls, message: contact_pb2.BatchUpdateContactsResponse, header: Header | None = None
     ) -> UpdateContactsResult:
         return cls(header or Header.of(message.header), message.etag)
+
+
+@dataclass(frozen=True, slots=True)
+class UploadContactsResult:
+    """The result of `Contacts.upload`."""
+
+    header: Header
+    """Response header with the revision of the last change, or the current revision if nothing changed."""
+    changed: int
+    """Number of contacts created or changed."""
+    removed: int
+    """Number of contacts deleted."""
+
+    @classmethod
+    def of(
+        cls, message: contact_pb2.UploadContactsResponse, header: Header | None = None
+    ) -> UploadContactsResult:
+        return cls(header or Header.of(message.header), message.changed, message.removed)
+
+
+@dataclass(frozen=True, slots=True)
+class FindUsersResult:
+    """The result of `Contacts.find_users`."""
+
+    header: Header
+    """Response header with the revision of the responding cell."""
+    user_ids: tuple[str, ...]
+    """The IDs of users with a registered device, each once, in the order of the request."""
+
+    @classmethod
+    def of(cls, message: contact_pb2.FindUsersResponse, header: Header | None = None) -> FindUsersResult:
+        return cls(header or Header.of(message.header), tuple(message.user_ids))
 
 
 @dataclass(frozen=True, slots=True)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 from collections.abc import Sequence
 from dataclasses import dataclass
 from datetime import datetime
@@ -21,10 +22,12 @@ from kvraft.client.users.contact_results import (
     Contact,
     ContactPage,
     DeleteContactResult,
+    FindUsersResult,
     GetContactResult,
     UnblockResult,
     UpdateContactResult,
     UpdateContactsResult,
+    UploadContactsResult,
 )
 from kvraft.client.users.keep import KEEP, Keep
 from kvraft.client.wire.failover import Failover
@@ -33,6 +36,10 @@ from kvraft.client.wire.pipeline import Pipeline
 from kvraft.v1 import contact_pb2
 
 _GET = Method("/kvraft.v1.ContactService/GetContact", contact_pb2.GetContactResponse.FromString)
+_UPLOAD = Method(
+    "/kvraft.v1.ContactService/UploadContacts", contact_pb2.UploadContactsResponse.FromString, is_keyed=True
+)
+_FIND_USERS = Method("/kvraft.v1.ContactService/FindUsers", contact_pb2.FindUsersResponse.FromString)
 _LIST = Method("/kvraft.v1.ContactService/ListContacts", contact_pb2.ListContactsResponse.FromString)
 _LIST_BLOCKED = Method(
     "/kvraft.v1.ContactService/ListBlockedUsers", contact_pb2.ListBlockedUsersResponse.FromString
@@ -113,6 +120,25 @@ class Contacts:
         )
         header, response = await write(self._pipeline, "batch_update_contacts", request)
         return UpdateContactsResult.of(response, header)
+
+    async def upload(
+        self, user_id: str, updates: Sequence[ContactUpdate], *, remove_missing: bool = False
+    ) -> UploadContactsResult:
+        """Applies an address book of up to 10,000 distinct contacts and 4 MiB. Unchanged contacts cause no
+        change, and `remove_missing` deletes those that it lacks. The call is not atomic, but InvalidArgument
+        and the limit of contacts precede the first write."""
+        request = contact_pb2.UploadContactsRequest(
+            user_id=user_id,
+            updates=[update.to_message() for update in updates],
+            remove_missing=remove_missing,
+            request_id={"idempotency_key": os.urandom(16)},
+        )
+        return UploadContactsResult.of(await self._failover.call(_UPLOAD, request))
+
+    async def find_users(self, user_ids: Sequence[str]) -> FindUsersResult:
+        """Returns which of 1 to 1,000 IDs belong to users. It needs read access to each of them."""
+        request = contact_pb2.FindUsersRequest(user_ids=user_ids)
+        return FindUsersResult.of(await self._failover.call(_FIND_USERS, request))
 
     async def get(
         self, user_id: str, contact_id: str, *, consistency: Consistency = LINEARIZABLE

@@ -22,6 +22,8 @@ class Method(Generic[ResponseT]):
     parse: Callable[[bytes], ResponseT]
     headers: tuple[tuple[str, str], ...] = ()
     """Metadata that each unary call sends."""
+    is_keyed: bool = False
+    """Whether the caller gives each request an idempotency key."""
     changes_state: bool = field(init=False)
     """Whether an attempt without a response may have been applied."""
     is_repeatable: bool = field(init=False)
@@ -32,7 +34,7 @@ class Method(Generic[ResponseT]):
     def __post_init__(self) -> None:
         operation = of_rpc(self.path)
         object.__setattr__(self, "changes_state", operation.changes_state)
-        object.__setattr__(self, "is_repeatable", operation.is_repeatable)
+        object.__setattr__(self, "is_repeatable", operation.is_repeatable or self.is_keyed)
         object.__setattr__(self, "owners", operation.owners)
 
     @property

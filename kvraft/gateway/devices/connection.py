@@ -516,7 +516,7 @@ class Connection(Handle):
 
     def _request_synchronization(self) -> None:
         self._lacks_receipts = False
-        self._emit(ConnectDeviceResponse(deliveries=[request_to_synchronize(self.user_id)]))
+        self._emit(ConnectDeviceResponse(deliveries=[request_to_synchronize(self.user_id, account=True)]))
 
     # --- from its cell --------------------------------------------------------------------------
 

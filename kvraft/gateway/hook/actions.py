@@ -91,7 +91,7 @@ EXEMPT = {
     "carries only operations on keys, which nodes refuse to end users": "BatchWrite Txn",
     "changes only the user's own account": (
         "BatchUpdateContacts BlockUser ClearConversation DeleteContact DeleteDeadLetters PurgeQueue "
-        "RedriveDeadLetters UnblockUser UpdateContact UpdateUserSettings"
+        "RedriveDeadLetters UnblockUser UpdateContact UpdateUserSettings UploadContacts"
     ),
     "changes only the user's own devices and sessions": (
         "Attach CloseSession DeletePushToken Detach GrantLease KeepAliveLease KeepAliveLeases OpenSession "

@@ -29,7 +29,7 @@ from heapq import heapify, heappop, heappush
 from kvraft.api.errors import RequestError
 from kvraft.api.protowire import Reader, Writer
 from kvraft.api.reasons import Reason
-from kvraft.api.receipts import request_to_synchronize
+from kvraft.api.receipts import ALL_DEVICES, request_to_synchronize
 from kvraft.machine import fields
 from kvraft.machine.plain import is_read_event, outgoing, sender_of
 from kvraft.machine.results import Answer, Failed, ListResult, UserDataResult
@@ -252,6 +252,8 @@ class DeliveryHub:
             self._hand_over_receipt(attachment, event)
         elif self._watching and not event:
             self.notify(device[0])
+        elif device[1] == ALL_DEVICES:
+            self.hand_over_event(event, self.reaction_devices.get(device[0], ()))
 
     def _interrupt_unserved(self) -> None:
         """Interrupts the streams that have a device of a shard that this cell no longer serves."""
@@ -266,7 +268,7 @@ class DeliveryHub:
         attachment_id, stream = attachment.order.attachment_id, attachment.stream
         if stream.is_full:
             attachment.note_gap()
-            encoded = request_to_synchronize(attachment.order.user_id).SerializeToString()
+            encoded = request_to_synchronize(attachment.order.user_id, account=True).SerializeToString()
             stream.queue_unless_last(Delivered(attachment_id, 0, encoded, len(encoded)))
         else:
             encoded, user_id = (

@@ -26,7 +26,7 @@ from kvraft.rpc.core.context import Context
 from kvraft.rpc.core.freshness import SHARD
 from kvraft.rpc.core.header import ResponseHeaders
 from kvraft.rpc.core.meters import idle
-from kvraft.v1 import admin_pb2, common_pb2, message_pb2
+from kvraft.v1 import admin_pb2, common_pb2, contact_pb2, message_pb2
 
 Behavior = Callable[[Any, Context], Awaitable[Any]]
 
@@ -149,9 +149,18 @@ class Forwarding:
         async with opening as forwarded:
             # A pull's wait is requested by the client, so it is not counted as latency.
             with idle() if is_pull else nullcontext():
+                if isinstance(self._request, contact_pb2.UploadContactsRequest):
+                    return await self._receive_outcome(forwarded)
                 if not self._method.client_streaming:
                     return await self._receive(forwarded, None)
                 return await self._exchange(forwarded)
+
+    async def _receive_outcome(self, forwarded: Forwarded) -> Any:
+        """Returns the response of a write. If the cell is lost first, the outcome is unknown."""
+        try:
+            return await self._receive(forwarded, None)
+        except RequestError as error:
+            raise (error.in_doubt() if error.reason is Reason.NO_LEADER else error) from None
 
     async def _exchange(self, forwarded: Forwarded) -> Any:
         """Relays both directions of a bidirectional stream. If the cell is lost after requests were consumed,

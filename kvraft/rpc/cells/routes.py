@@ -26,11 +26,11 @@ class Route(Enum):
 _OF_METHODS = {
     **dict.fromkeys(("GetAuth", "GetQuotas", "KeepAliveLease", "WatchSessions"), Route.HOME),
     "GetLifetimePolicy": Route.HOME,
-    "LookupMessage": Route.OWNER,
+    **dict.fromkeys(("LookupMessage", "UploadContacts"), Route.OWNER),
     "PreviewLifetimePolicy": Route.CONTACTED,
     **dict.fromkeys(("WhoAmI", "CheckState", "GetErasure", "ListAuditEntries"), Route.CONTACTED),
     **dict.fromkeys(
-        ("GetPresence", "ListQueues", "ListSessions", "ReceiveMessages", "WatchPresence"),
+        ("FindUsers", "GetPresence", "ListQueues", "ListSessions", "ReceiveMessages", "WatchPresence"),
         Route.HANDLER,
     ),
     # Every node reaches the media store, so the content need not pass through another cell.
@@ -53,8 +53,8 @@ class NotRoutedError(Exception):
 
 
 def route_of(method: MethodDescriptor) -> Route:
-    """Returns the route of an RPC. A unary write always has HANDLER, because `Serving.write` routes it.
-    Raises NotRoutedError."""
+    """Returns the route of an RPC. A unary write has HANDLER by default, because `Serving.write` routes
+    it. Raises NotRoutedError."""
     request = message_factory.GetMessageClass(method.input_type)
     operation = operations()[request]
     route = _OF_METHODS.get(method.name)

@@ -17,7 +17,7 @@ from kvraft.rpc.core.header import ResponseHeaders
 from kvraft.rpc.core.rules import Write
 from kvraft.rpc.kv import kv_requests, lease_requests, txn_requests
 from kvraft.rpc.users import user_requests
-from kvraft.v1 import kv_pb2, lease_pb2, message_pb2, user_data_pb2
+from kvraft.v1 import contact_pb2, kv_pb2, lease_pb2, message_pb2, user_data_pb2
 
 COMMANDS: dict[type[Message], Callable[[Any], Write]] = {
     kv_pb2.PutRequest: kv_requests.put_command,
@@ -38,6 +38,7 @@ COMMANDS: dict[type[Message], Callable[[Any], Write]] = {
 }
 """By request type, the function that validates a request and returns its command, or raises RequestError."""
 _RESPONSES = {GetMessageClass(each.input_type): GetMessageClass(each.output_type) for each in rpcs().values()}
+_RESPONSES[user_data_pb2.ChangeContactsCommand] = contact_pb2.UploadContactsResponse
 
 
 def needs_no_task(request: type[Message], *, has_handler: bool) -> bool:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Sequence
 
 from google.protobuf.duration_pb2 import Duration
@@ -30,9 +31,10 @@ def check_mask(field: str, mask: FieldMask, fields: Sequence[str]) -> None:
 
 
 def check_different(field: str, ids: Sequence[str | int]) -> None:
-    """Raises RequestError if a list contains a duplicate."""
+    """Raises RequestError if a list contains a duplicate, and names it."""
     if len(set(ids)) < len(ids):
-        raise invalid(field, "contains a duplicate")
+        [(duplicate, _)] = Counter(ids).most_common(1)
+        raise invalid(field, f"contains a duplicate: {duplicate!r:.200}")
 
 
 def check_duration(field: str, duration: Duration, least_s: int, most_s: int) -> None:

@@ -302,6 +302,21 @@ async def test_presence_follows_moves_and_respects_blocks(site: TwoCells) -> Non
 
 
 @on_site
+async def test_an_address_book_and_its_users_are_served_by_any_cell(site: TwoCells) -> None:
+    ann, bob = await site.user(1, "uploader"), await site.user(0, "listed")
+    user_ids = [*(f"nobody{each}" for each in range(998)), ann, bob]
+    book = {"user_id": ann, "updates": [{"contact": {"contact_id": each}} for each in user_ids]}
+    phone, request_id = site.as_user(0, ann), {"idempotency_key": bytes(16)}
+    assert (await phone("UploadContacts", request_id=request_id, **book)).changed == 1_000
+    await phone("DeleteContact", user_id=ann, contact_id=bob)
+    assert (await phone("UploadContacts", request_id=request_id, **book)).changed == 0
+    assert (await phone("UploadContacts", **book)).changed == 1
+    assert (await site.service("FindUsers", user_ids=user_ids)).user_ids == [ann, bob]
+    with pytest.raises(grpc.aio.AioRpcError, match="PERMISSION_DENIED"):
+        await phone("FindUsers", user_ids=[bob])
+
+
+@on_site
 async def test_a_waiting_pull_follows_a_move(site: TwoCells) -> None:
     ann = await site.user(1, "puller")
     pulls = [

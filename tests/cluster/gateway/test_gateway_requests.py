@@ -51,6 +51,16 @@ def test_an_idempotency_key_grants_one_lease(gateway: Front, route: str) -> None
     assert other.verdict == ("IDEMPOTENCY_KEY_REUSED", "no")
 
 
+def test_a_large_address_book_and_its_users_take_one_call_each(gateway: Front) -> None:
+    assert gateway.ask("PUT", "/v1/users/uploader/devices/phone").status == 200
+    user_ids = [f"{each:064}" for each in range(5_000)]
+    book = {"updates": [{"contact": {"contactId": each, "displayName": "Name"}} for each in user_ids]}
+    headers = {**JSON, "Connect-Timeout-Ms": "60000"}
+    assert gateway.ask("POST", "/v1/users/uploader/contacts:upload", book, headers).json["changed"] == 5_000
+    found = gateway.ask("POST", "/v1/users:find", {"userIds": [*user_ids[:999], "uploader"]}, JSON)
+    assert found.json["userIds"] == ["uploader"]
+
+
 @pytest.mark.parametrize("path", ["/v1/leases", GRANT])
 def test_two_different_keys_are_refused(gateway: Front, path: str) -> None:
     body = {"ttlMs": 60_000, "requestId": {"idempotencyKey": "A" * 24}}

@@ -19,6 +19,7 @@ from kvraft.node.writes.refusals import request_error
 from kvraft.rpc.commands.writes import Writes
 from kvraft.rpc.core.freshness import SHARD
 from kvraft.rpc.core.header import ResponseHeaders
+from kvraft.rpc.users.accounts.contact_service import ContactServicer
 from kvraft.rpc.users.accounts.prekey_service import PrekeyServicer
 from kvraft.rpc.users.delivery import pulling
 from kvraft.rpc.users.groups.group_service import GroupServicer
@@ -68,6 +69,7 @@ def _handlers(node: Node) -> dict[str, Callable[[Message, None], Awaitable[Messa
     serving = Serving(node)
     headers = ResponseHeaders(serving, cluster_id=1)
     history, groups = HistoryServicer(serving, headers), GroupServicer(serving, headers)
+    contacts = ContactServicer(serving, headers, Writes(serving, headers))
     return {
         "write": Writes(serving, headers),
         "PullMessagesRequest": lambda request, _: pulling.pull(serving, headers, request),
@@ -78,6 +80,9 @@ def _handlers(node: Node) -> dict[str, Callable[[Message, None], Awaitable[Messa
         "GetConversationRequest": history.GetConversation,
         "SynchronizeRequest": history.Synchronize,
         "ListConversationSettingsRequest": history.ListConversationSettings,
+        "ListContactsRequest": contacts.ListContacts,
+        "UploadContactsRequest": contacts.UploadContacts,
+        "FindUsersRequest": contacts.FindUsers,
         "GetGroupRequest": groups.GetGroup,
         "ListUserGroupsRequest": groups.ListUserGroups,
         "ListGroupMembersRequest": groups.ListGroupMembers,
@@ -127,9 +132,9 @@ class Client:
         command = Command(user_data=user_data, idempotency_key=b"%16d" % next(self._keys))
         return await self._retry(lambda: Serving(self._world.any_node()).write(command.SerializeToString()))
 
-    async def read(self, request: Message) -> Message | str:
-        """Reads at any node of the cell that owns the user or group."""
-        shard = shard_of(getattr(request, "user_id", "") or request.group_id)
+    async def read(self, request: Message, owner_id: str = "") -> Message | str:
+        """Calls any node of the cell that owns `owner_id`, or else the request's user or group."""
+        shard = shard_of(owner_id or getattr(request, "user_id", "") or request.group_id)
 
         async def attempt() -> Message:
             cell = self._world.cells[self._world.cells[0].leader.cells.owner_of_shard(shard)]

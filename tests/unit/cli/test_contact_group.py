@@ -6,6 +6,7 @@ import asyncio
 import json
 import threading
 from collections.abc import Callable, Iterator
+from pathlib import Path
 
 import pytest
 from click.testing import CliRunner, Result
@@ -215,3 +216,33 @@ def test_contact_and_group_failures_map_to_exit_codes(run: Run) -> None:
     ):
         result = run(*arguments)
         assert (result.exit_code, reason in result.stderr) == (code, True), arguments
+
+
+def test_an_address_book_is_uploaded_as_list_prints_it(run: Run, tmp_path: Path) -> None:
+    run("contact", "set", "ada", "bob", "--name", "Bob", "--favorite", "--data", "x")
+    file = tmp_path / "book.jsonl"
+    file.write_text(
+        run("contact", "list", "ada", "-o", "json").stdout + '{"contact_id": 7, "display_name": "Cy"}\n'
+    )
+    run("contact", "set", "ada", "gone", "--name", "Gone")
+    assert run("contact", "upload", "ada", str(file), "--remove-missing").stdout == "1 changed, 1 removed\n"
+
+
+@pytest.mark.parametrize(
+    ("text", "error"),
+    [
+        ("", "no contacts"),
+        ('{"contact_id": "bob", "name": "Bob"}', "line 1: contact 'bob' has the unknown field `name`"),
+        ('{"contact_id": "bob"}', "line 1: contact 'bob' sets no fields"),
+        ("[", "line 1: invalid JSON"),
+    ],
+)
+def test_a_bad_address_book_removes_nothing(run: Run, tmp_path: Path, text: str, error: str) -> None:
+    run("contact", "set", "ada", "kept", "--name", "Kept")
+    (file := tmp_path / "book.jsonl").write_text(text)
+    assert error in run("contact", "upload", "ada", str(file), "--remove-missing").stderr
+    assert "kept" in run("contact", "list", "ada").stdout
+
+
+def test_find_users_prints_the_registered_ids(run: Run) -> None:
+    assert run("contact", "find-users", "cyd", "nobody", "ada").stdout == "cyd\nada\n"

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import json
 from typing import Any
 
 import pytest
@@ -12,13 +13,15 @@ from google.protobuf.descriptor import FieldDescriptor
 from kvraft.api.operations import contract, operations
 from kvraft.api.request_limits import items_max
 from kvraft.gateway import pipeline_policy
-from kvraft.gateway.calls import READ_BYTES_MAX
-from kvraft.gateway.reading import read
+from kvraft.gateway.calls import READ_BYTES_MAX, may_be_large
+from kvraft.gateway.reading import read, read_request
 from kvraft.proxy.parsing import decode
 from kvraft.proxy.policy import Policy
+from kvraft.v1.contact_pb2 import UploadContactsRequest
 from kvraft.v1.pipeline_pb2 import PipelineRequest
 
 LENGTHS = {
+    "kvraft.v1.UploadContactsRequest.updates": 4_000,  # 4 MiB of these
     "reactions": 10,  # 1,000 in a request
     "message_ids": 0,  # of `Message.receipt`, which is output only
 }
@@ -48,7 +51,7 @@ def populated(message: Any) -> dict[str, Any]:
             continue
         value: Any = populated(field.message_type) if field.message_type else SCALARS.get(field.type, 1)
         if field.is_repeated:
-            value = [value] * LENGTHS.get(field.name, items_max(field))
+            value = [value] * (LENGTHS.get(field.full_name) or LENGTHS.get(field.name, items_max(field)))
             if field.message_type and field.message_type.GetOptions().map_entry:
                 value = {str(number): each["value"] for number, each in enumerate(value)}
         values[field.name] = value
@@ -61,7 +64,7 @@ def test_the_largest_request_is_parsed(kind: Any) -> None:
     text = json_format.MessageToJson(request, indent=4)
     assert read(text, kind()) == request
     assert decode(kind, request.SerializeToString()) == request
-    assert operations()[kind].changes_state or len(text) <= READ_BYTES_MAX
+    assert may_be_large(operations()[kind]) or len(text) <= READ_BYTES_MAX
 
 
 def test_a_pipeline_batch_may_exceed_the_total_of_other_requests() -> None:
@@ -69,3 +72,9 @@ def test_a_pipeline_batch_may_exceed_the_total_of_other_requests() -> None:
     batch = PipelineRequest(writes={"commands": [command] * 1_000}).SerializeToString()
     allowance = Policy(methods=("Pipeline", "AddGroupMembers")).allowance()
     assert asyncio.run(pipeline_policy.refusal(allowance, batch)) is None
+
+
+def test_an_address_book_of_10000_contacts_is_parsed_from_json() -> None:
+    contact = {"contactId": "bob", "displayName": "Bob", "favorite": True, "data": "eA=="}
+    book = {"updates": [{"contact": contact, "updateMask": "displayName,favorite,muteUntil,data"}] * 10_000}
+    assert len(read_request(json.dumps(book).encode(), UploadContactsRequest()).updates) == 10_000

@@ -435,7 +435,7 @@ type BatchUpdateContactsResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Response header with the revision of the change.
 	Header *ResponseHeader `protobuf:"bytes,1,opt,name=header,proto3" json:"header,omitempty"`
-	// New etag of all updated contacts.
+	// New etag of the contacts that changed, or empty if none did.
 	Etag          string `protobuf:"bytes,2,opt,name=etag,proto3" json:"etag,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -485,6 +485,245 @@ func (x *BatchUpdateContactsResponse) GetEtag() string {
 	return ""
 }
 
+// Request for UploadContacts.
+type UploadContactsRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// ID of the user who owns the address book.
+	UserId string `protobuf:"bytes,1,opt,name=user_id,json=userId,proto3" json:"user_id,omitempty"`
+	// Up to 10,000 updates, each for a different contact, and without an `etag`.
+	Updates []*ContactUpdate `protobuf:"bytes,2,rep,name=updates,proto3" json:"updates,omitempty"`
+	// Whether to delete the contacts that `updates` does not name.
+	RemoveMissing bool `protobuf:"varint,3,opt,name=remove_missing,json=removeMissing,proto3" json:"remove_missing,omitempty"`
+	// Optional. A retry with the same ID skips the contacts that have changed since the first attempt, so
+	// it undoes no later write. Its response counts only the changes that were left.
+	RequestId     *RequestId `protobuf:"bytes,4,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *UploadContactsRequest) Reset() {
+	*x = UploadContactsRequest{}
+	mi := &file_kvraft_v1_contact_proto_msgTypes[6]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *UploadContactsRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*UploadContactsRequest) ProtoMessage() {}
+
+func (x *UploadContactsRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_kvraft_v1_contact_proto_msgTypes[6]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use UploadContactsRequest.ProtoReflect.Descriptor instead.
+func (*UploadContactsRequest) Descriptor() ([]byte, []int) {
+	return file_kvraft_v1_contact_proto_rawDescGZIP(), []int{6}
+}
+
+func (x *UploadContactsRequest) GetUserId() string {
+	if x != nil {
+		return x.UserId
+	}
+	return ""
+}
+
+func (x *UploadContactsRequest) GetUpdates() []*ContactUpdate {
+	if x != nil {
+		return x.Updates
+	}
+	return nil
+}
+
+func (x *UploadContactsRequest) GetRemoveMissing() bool {
+	if x != nil {
+		return x.RemoveMissing
+	}
+	return false
+}
+
+func (x *UploadContactsRequest) GetRequestId() *RequestId {
+	if x != nil {
+		return x.RequestId
+	}
+	return nil
+}
+
+// Response from UploadContacts.
+type UploadContactsResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Response header with the revision of the last change, or the current revision if nothing changed.
+	Header *ResponseHeader `protobuf:"bytes,1,opt,name=header,proto3" json:"header,omitempty"`
+	// Number of contacts created or changed.
+	Changed uint32 `protobuf:"varint,2,opt,name=changed,proto3" json:"changed,omitempty"`
+	// Number of contacts deleted.
+	Removed       uint32 `protobuf:"varint,3,opt,name=removed,proto3" json:"removed,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *UploadContactsResponse) Reset() {
+	*x = UploadContactsResponse{}
+	mi := &file_kvraft_v1_contact_proto_msgTypes[7]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *UploadContactsResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*UploadContactsResponse) ProtoMessage() {}
+
+func (x *UploadContactsResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_kvraft_v1_contact_proto_msgTypes[7]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use UploadContactsResponse.ProtoReflect.Descriptor instead.
+func (*UploadContactsResponse) Descriptor() ([]byte, []int) {
+	return file_kvraft_v1_contact_proto_rawDescGZIP(), []int{7}
+}
+
+func (x *UploadContactsResponse) GetHeader() *ResponseHeader {
+	if x != nil {
+		return x.Header
+	}
+	return nil
+}
+
+func (x *UploadContactsResponse) GetChanged() uint32 {
+	if x != nil {
+		return x.Changed
+	}
+	return 0
+}
+
+func (x *UploadContactsResponse) GetRemoved() uint32 {
+	if x != nil {
+		return x.Removed
+	}
+	return 0
+}
+
+// Request for FindUsers.
+type FindUsersRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// 1 to 1,000 IDs.
+	UserIds       []string `protobuf:"bytes,1,rep,name=user_ids,json=userIds,proto3" json:"user_ids,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *FindUsersRequest) Reset() {
+	*x = FindUsersRequest{}
+	mi := &file_kvraft_v1_contact_proto_msgTypes[8]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *FindUsersRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*FindUsersRequest) ProtoMessage() {}
+
+func (x *FindUsersRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_kvraft_v1_contact_proto_msgTypes[8]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use FindUsersRequest.ProtoReflect.Descriptor instead.
+func (*FindUsersRequest) Descriptor() ([]byte, []int) {
+	return file_kvraft_v1_contact_proto_rawDescGZIP(), []int{8}
+}
+
+func (x *FindUsersRequest) GetUserIds() []string {
+	if x != nil {
+		return x.UserIds
+	}
+	return nil
+}
+
+// Response from FindUsers.
+type FindUsersResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Response header with the revision of the responding cell.
+	Header *ResponseHeader `protobuf:"bytes,1,opt,name=header,proto3" json:"header,omitempty"`
+	// The IDs of users with a registered device, each once, in the order of the request.
+	UserIds       []string `protobuf:"bytes,2,rep,name=user_ids,json=userIds,proto3" json:"user_ids,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *FindUsersResponse) Reset() {
+	*x = FindUsersResponse{}
+	mi := &file_kvraft_v1_contact_proto_msgTypes[9]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *FindUsersResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*FindUsersResponse) ProtoMessage() {}
+
+func (x *FindUsersResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_kvraft_v1_contact_proto_msgTypes[9]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use FindUsersResponse.ProtoReflect.Descriptor instead.
+func (*FindUsersResponse) Descriptor() ([]byte, []int) {
+	return file_kvraft_v1_contact_proto_rawDescGZIP(), []int{9}
+}
+
+func (x *FindUsersResponse) GetHeader() *ResponseHeader {
+	if x != nil {
+		return x.Header
+	}
+	return nil
+}
+
+func (x *FindUsersResponse) GetUserIds() []string {
+	if x != nil {
+		return x.UserIds
+	}
+	return nil
+}
+
 // Request for GetContact.
 type GetContactRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -502,7 +741,7 @@ type GetContactRequest struct {
 
 func (x *GetContactRequest) Reset() {
 	*x = GetContactRequest{}
-	mi := &file_kvraft_v1_contact_proto_msgTypes[6]
+	mi := &file_kvraft_v1_contact_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -514,7 +753,7 @@ func (x *GetContactRequest) String() string {
 func (*GetContactRequest) ProtoMessage() {}
 
 func (x *GetContactRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_contact_proto_msgTypes[6]
+	mi := &file_kvraft_v1_contact_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -527,7 +766,7 @@ func (x *GetContactRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetContactRequest.ProtoReflect.Descriptor instead.
 func (*GetContactRequest) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_contact_proto_rawDescGZIP(), []int{6}
+	return file_kvraft_v1_contact_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *GetContactRequest) GetUserId() string {
@@ -571,7 +810,7 @@ type GetContactResponse struct {
 
 func (x *GetContactResponse) Reset() {
 	*x = GetContactResponse{}
-	mi := &file_kvraft_v1_contact_proto_msgTypes[7]
+	mi := &file_kvraft_v1_contact_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -583,7 +822,7 @@ func (x *GetContactResponse) String() string {
 func (*GetContactResponse) ProtoMessage() {}
 
 func (x *GetContactResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_contact_proto_msgTypes[7]
+	mi := &file_kvraft_v1_contact_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -596,7 +835,7 @@ func (x *GetContactResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetContactResponse.ProtoReflect.Descriptor instead.
 func (*GetContactResponse) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_contact_proto_rawDescGZIP(), []int{7}
+	return file_kvraft_v1_contact_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *GetContactResponse) GetHeader() *ResponseHeader {
@@ -631,7 +870,7 @@ type DeleteContactRequest struct {
 
 func (x *DeleteContactRequest) Reset() {
 	*x = DeleteContactRequest{}
-	mi := &file_kvraft_v1_contact_proto_msgTypes[8]
+	mi := &file_kvraft_v1_contact_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -643,7 +882,7 @@ func (x *DeleteContactRequest) String() string {
 func (*DeleteContactRequest) ProtoMessage() {}
 
 func (x *DeleteContactRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_contact_proto_msgTypes[8]
+	mi := &file_kvraft_v1_contact_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -656,7 +895,7 @@ func (x *DeleteContactRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteContactRequest.ProtoReflect.Descriptor instead.
 func (*DeleteContactRequest) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_contact_proto_rawDescGZIP(), []int{8}
+	return file_kvraft_v1_contact_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *DeleteContactRequest) GetUserId() string {
@@ -700,7 +939,7 @@ type DeleteContactResponse struct {
 
 func (x *DeleteContactResponse) Reset() {
 	*x = DeleteContactResponse{}
-	mi := &file_kvraft_v1_contact_proto_msgTypes[9]
+	mi := &file_kvraft_v1_contact_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -712,7 +951,7 @@ func (x *DeleteContactResponse) String() string {
 func (*DeleteContactResponse) ProtoMessage() {}
 
 func (x *DeleteContactResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_contact_proto_msgTypes[9]
+	mi := &file_kvraft_v1_contact_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -725,7 +964,7 @@ func (x *DeleteContactResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteContactResponse.ProtoReflect.Descriptor instead.
 func (*DeleteContactResponse) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_contact_proto_rawDescGZIP(), []int{9}
+	return file_kvraft_v1_contact_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *DeleteContactResponse) GetHeader() *ResponseHeader {
@@ -764,7 +1003,7 @@ type ListContactsRequest struct {
 
 func (x *ListContactsRequest) Reset() {
 	*x = ListContactsRequest{}
-	mi := &file_kvraft_v1_contact_proto_msgTypes[10]
+	mi := &file_kvraft_v1_contact_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -776,7 +1015,7 @@ func (x *ListContactsRequest) String() string {
 func (*ListContactsRequest) ProtoMessage() {}
 
 func (x *ListContactsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_contact_proto_msgTypes[10]
+	mi := &file_kvraft_v1_contact_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -789,7 +1028,7 @@ func (x *ListContactsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListContactsRequest.ProtoReflect.Descriptor instead.
 func (*ListContactsRequest) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_contact_proto_rawDescGZIP(), []int{10}
+	return file_kvraft_v1_contact_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *ListContactsRequest) GetUserId() string {
@@ -854,7 +1093,7 @@ type ListContactsResponse struct {
 
 func (x *ListContactsResponse) Reset() {
 	*x = ListContactsResponse{}
-	mi := &file_kvraft_v1_contact_proto_msgTypes[11]
+	mi := &file_kvraft_v1_contact_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -866,7 +1105,7 @@ func (x *ListContactsResponse) String() string {
 func (*ListContactsResponse) ProtoMessage() {}
 
 func (x *ListContactsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_contact_proto_msgTypes[11]
+	mi := &file_kvraft_v1_contact_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -879,7 +1118,7 @@ func (x *ListContactsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListContactsResponse.ProtoReflect.Descriptor instead.
 func (*ListContactsResponse) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_contact_proto_rawDescGZIP(), []int{11}
+	return file_kvraft_v1_contact_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *ListContactsResponse) GetHeader() *ResponseHeader {
@@ -935,7 +1174,7 @@ type BlockUserRequest struct {
 
 func (x *BlockUserRequest) Reset() {
 	*x = BlockUserRequest{}
-	mi := &file_kvraft_v1_contact_proto_msgTypes[12]
+	mi := &file_kvraft_v1_contact_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -947,7 +1186,7 @@ func (x *BlockUserRequest) String() string {
 func (*BlockUserRequest) ProtoMessage() {}
 
 func (x *BlockUserRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_contact_proto_msgTypes[12]
+	mi := &file_kvraft_v1_contact_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -960,7 +1199,7 @@ func (x *BlockUserRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BlockUserRequest.ProtoReflect.Descriptor instead.
 func (*BlockUserRequest) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_contact_proto_rawDescGZIP(), []int{12}
+	return file_kvraft_v1_contact_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *BlockUserRequest) GetUserId() string {
@@ -1002,7 +1241,7 @@ type BlockUserResponse struct {
 
 func (x *BlockUserResponse) Reset() {
 	*x = BlockUserResponse{}
-	mi := &file_kvraft_v1_contact_proto_msgTypes[13]
+	mi := &file_kvraft_v1_contact_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1014,7 +1253,7 @@ func (x *BlockUserResponse) String() string {
 func (*BlockUserResponse) ProtoMessage() {}
 
 func (x *BlockUserResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_contact_proto_msgTypes[13]
+	mi := &file_kvraft_v1_contact_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1027,7 +1266,7 @@ func (x *BlockUserResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BlockUserResponse.ProtoReflect.Descriptor instead.
 func (*BlockUserResponse) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_contact_proto_rawDescGZIP(), []int{13}
+	return file_kvraft_v1_contact_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *BlockUserResponse) GetHeader() *ResponseHeader {
@@ -1052,7 +1291,7 @@ type UnblockUserRequest struct {
 
 func (x *UnblockUserRequest) Reset() {
 	*x = UnblockUserRequest{}
-	mi := &file_kvraft_v1_contact_proto_msgTypes[14]
+	mi := &file_kvraft_v1_contact_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1064,7 +1303,7 @@ func (x *UnblockUserRequest) String() string {
 func (*UnblockUserRequest) ProtoMessage() {}
 
 func (x *UnblockUserRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_contact_proto_msgTypes[14]
+	mi := &file_kvraft_v1_contact_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1077,7 +1316,7 @@ func (x *UnblockUserRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UnblockUserRequest.ProtoReflect.Descriptor instead.
 func (*UnblockUserRequest) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_contact_proto_rawDescGZIP(), []int{14}
+	return file_kvraft_v1_contact_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *UnblockUserRequest) GetUserId() string {
@@ -1114,7 +1353,7 @@ type UnblockUserResponse struct {
 
 func (x *UnblockUserResponse) Reset() {
 	*x = UnblockUserResponse{}
-	mi := &file_kvraft_v1_contact_proto_msgTypes[15]
+	mi := &file_kvraft_v1_contact_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1126,7 +1365,7 @@ func (x *UnblockUserResponse) String() string {
 func (*UnblockUserResponse) ProtoMessage() {}
 
 func (x *UnblockUserResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_contact_proto_msgTypes[15]
+	mi := &file_kvraft_v1_contact_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1139,7 +1378,7 @@ func (x *UnblockUserResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UnblockUserResponse.ProtoReflect.Descriptor instead.
 func (*UnblockUserResponse) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_contact_proto_rawDescGZIP(), []int{15}
+	return file_kvraft_v1_contact_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *UnblockUserResponse) GetHeader() *ResponseHeader {
@@ -1175,7 +1414,7 @@ type ListBlockedUsersRequest struct {
 
 func (x *ListBlockedUsersRequest) Reset() {
 	*x = ListBlockedUsersRequest{}
-	mi := &file_kvraft_v1_contact_proto_msgTypes[16]
+	mi := &file_kvraft_v1_contact_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1187,7 +1426,7 @@ func (x *ListBlockedUsersRequest) String() string {
 func (*ListBlockedUsersRequest) ProtoMessage() {}
 
 func (x *ListBlockedUsersRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_contact_proto_msgTypes[16]
+	mi := &file_kvraft_v1_contact_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1200,7 +1439,7 @@ func (x *ListBlockedUsersRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListBlockedUsersRequest.ProtoReflect.Descriptor instead.
 func (*ListBlockedUsersRequest) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_contact_proto_rawDescGZIP(), []int{16}
+	return file_kvraft_v1_contact_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *ListBlockedUsersRequest) GetUserId() string {
@@ -1255,7 +1494,7 @@ type BlockedUser struct {
 
 func (x *BlockedUser) Reset() {
 	*x = BlockedUser{}
-	mi := &file_kvraft_v1_contact_proto_msgTypes[17]
+	mi := &file_kvraft_v1_contact_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1267,7 +1506,7 @@ func (x *BlockedUser) String() string {
 func (*BlockedUser) ProtoMessage() {}
 
 func (x *BlockedUser) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_contact_proto_msgTypes[17]
+	mi := &file_kvraft_v1_contact_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1280,7 +1519,7 @@ func (x *BlockedUser) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BlockedUser.ProtoReflect.Descriptor instead.
 func (*BlockedUser) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_contact_proto_rawDescGZIP(), []int{17}
+	return file_kvraft_v1_contact_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *BlockedUser) GetUserId() string {
@@ -1326,7 +1565,7 @@ type ListBlockedUsersResponse struct {
 
 func (x *ListBlockedUsersResponse) Reset() {
 	*x = ListBlockedUsersResponse{}
-	mi := &file_kvraft_v1_contact_proto_msgTypes[18]
+	mi := &file_kvraft_v1_contact_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1338,7 +1577,7 @@ func (x *ListBlockedUsersResponse) String() string {
 func (*ListBlockedUsersResponse) ProtoMessage() {}
 
 func (x *ListBlockedUsersResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_contact_proto_msgTypes[18]
+	mi := &file_kvraft_v1_contact_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1351,7 +1590,7 @@ func (x *ListBlockedUsersResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListBlockedUsersResponse.ProtoReflect.Descriptor instead.
 func (*ListBlockedUsersResponse) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_contact_proto_rawDescGZIP(), []int{18}
+	return file_kvraft_v1_contact_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *ListBlockedUsersResponse) GetHeader() *ResponseHeader {
@@ -1410,7 +1649,23 @@ const file_kvraft_v1_contact_proto_rawDesc = "" +
 	"request_id\x18\x03 \x01(\v2\x14.kvraft.v1.RequestIdR\trequestId\"d\n" +
 	"\x1bBatchUpdateContactsResponse\x121\n" +
 	"\x06header\x18\x01 \x01(\v2\x19.kvraft.v1.ResponseHeaderR\x06header\x12\x12\n" +
-	"\x04etag\x18\x02 \x01(\tR\x04etag\"\xa8\x01\n" +
+	"\x04etag\x18\x02 \x01(\tR\x04etag\"\xcf\x01\n" +
+	"\x15UploadContactsRequest\x12\x17\n" +
+	"\auser_id\x18\x01 \x01(\tR\x06userId\x129\n" +
+	"\aupdates\x18\x02 \x03(\v2\x18.kvraft.v1.ContactUpdateB\x05\xe0\xbb\x18\x90NR\aupdates\x12%\n" +
+	"\x0eremove_missing\x18\x03 \x01(\bR\rremoveMissing\x123\n" +
+	"\n" +
+	"request_id\x18\x04 \x01(\v2\x14.kvraft.v1.RequestIdR\trequestId:\x06\xa8\xbb\x18\x80\x80\n" +
+	"\"\x7f\n" +
+	"\x16UploadContactsResponse\x121\n" +
+	"\x06header\x18\x01 \x01(\v2\x19.kvraft.v1.ResponseHeaderR\x06header\x12\x18\n" +
+	"\achanged\x18\x02 \x01(\rR\achanged\x12\x18\n" +
+	"\aremoved\x18\x03 \x01(\rR\aremoved\"4\n" +
+	"\x10FindUsersRequest\x12 \n" +
+	"\buser_ids\x18\x01 \x03(\tB\x05\xe0\xbb\x18\xe8\aR\auserIds\"a\n" +
+	"\x11FindUsersResponse\x121\n" +
+	"\x06header\x18\x01 \x01(\v2\x19.kvraft.v1.ResponseHeaderR\x06header\x12\x19\n" +
+	"\buser_ids\x18\x02 \x03(\tR\auserIds\"\xa8\x01\n" +
 	"\x11GetContactRequest\x12\x17\n" +
 	"\auser_id\x18\x01 \x01(\tR\x06userId\x12\x1d\n" +
 	"\n" +
@@ -1486,12 +1741,16 @@ const file_kvraft_v1_contact_proto_rawDesc = "" +
 	"BlockScope\x12\x1b\n" +
 	"\x17BLOCK_SCOPE_UNSPECIFIED\x10\x00\x12\x16\n" +
 	"\x12BLOCK_SCOPE_DIRECT\x10\x01\x12!\n" +
-	"\x1dBLOCK_SCOPE_DIRECT_AND_GROUPS\x10\x022\xc8\x06\n" +
+	"\x1dBLOCK_SCOPE_DIRECT_AND_GROUPS\x10\x022\x93\b\n" +
 	"\x0eContactService\x12e\n" +
 	"\rUpdateContact\x12\x1f.kvraft.v1.UpdateContactRequest\x1a .kvraft.v1.UpdateContactResponse\"\x11\xaa\xbb\x18\r\n" +
 	"\auser_id\x18\x02 \x01\x12w\n" +
 	"\x13BatchUpdateContacts\x12%.kvraft.v1.BatchUpdateContactsRequest\x1a&.kvraft.v1.BatchUpdateContactsResponse\"\x11\xaa\xbb\x18\r\n" +
-	"\auser_id\x18\x02 \x01\x12]\n" +
+	"\auser_id\x18\x02 \x01\x12j\n" +
+	"\x0eUploadContacts\x12 .kvraft.v1.UploadContactsRequest\x1a!.kvraft.v1.UploadContactsResponse\"\x13\xaa\xbb\x18\x0f\n" +
+	"\auser_id\x18\x02 \x01(\t\x12]\n" +
+	"\tFindUsers\x12\x1b.kvraft.v1.FindUsersRequest\x1a\x1c.kvraft.v1.FindUsersResponse\"\x15\xaa\xbb\x18\x0e\n" +
+	"\buser_ids\x18\x01(\t\x90\x02\x01\x12]\n" +
 	"\n" +
 	"GetContact\x12\x1c.kvraft.v1.GetContactRequest\x1a\x1d.kvraft.v1.GetContactResponse\"\x12\xaa\xbb\x18\v\n" +
 	"\auser_id\x18\x01\x90\x02\x01\x12e\n" +
@@ -1520,7 +1779,7 @@ func file_kvraft_v1_contact_proto_rawDescGZIP() []byte {
 }
 
 var file_kvraft_v1_contact_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_kvraft_v1_contact_proto_msgTypes = make([]protoimpl.MessageInfo, 19)
+var file_kvraft_v1_contact_proto_msgTypes = make([]protoimpl.MessageInfo, 23)
 var file_kvraft_v1_contact_proto_goTypes = []any{
 	(BlockScope)(0),                     // 0: kvraft.v1.BlockScope
 	(*Contact)(nil),                     // 1: kvraft.v1.Contact
@@ -1529,76 +1788,88 @@ var file_kvraft_v1_contact_proto_goTypes = []any{
 	(*UpdateContactResponse)(nil),       // 4: kvraft.v1.UpdateContactResponse
 	(*BatchUpdateContactsRequest)(nil),  // 5: kvraft.v1.BatchUpdateContactsRequest
 	(*BatchUpdateContactsResponse)(nil), // 6: kvraft.v1.BatchUpdateContactsResponse
-	(*GetContactRequest)(nil),           // 7: kvraft.v1.GetContactRequest
-	(*GetContactResponse)(nil),          // 8: kvraft.v1.GetContactResponse
-	(*DeleteContactRequest)(nil),        // 9: kvraft.v1.DeleteContactRequest
-	(*DeleteContactResponse)(nil),       // 10: kvraft.v1.DeleteContactResponse
-	(*ListContactsRequest)(nil),         // 11: kvraft.v1.ListContactsRequest
-	(*ListContactsResponse)(nil),        // 12: kvraft.v1.ListContactsResponse
-	(*BlockUserRequest)(nil),            // 13: kvraft.v1.BlockUserRequest
-	(*BlockUserResponse)(nil),           // 14: kvraft.v1.BlockUserResponse
-	(*UnblockUserRequest)(nil),          // 15: kvraft.v1.UnblockUserRequest
-	(*UnblockUserResponse)(nil),         // 16: kvraft.v1.UnblockUserResponse
-	(*ListBlockedUsersRequest)(nil),     // 17: kvraft.v1.ListBlockedUsersRequest
-	(*BlockedUser)(nil),                 // 18: kvraft.v1.BlockedUser
-	(*ListBlockedUsersResponse)(nil),    // 19: kvraft.v1.ListBlockedUsersResponse
-	(*timestamppb.Timestamp)(nil),       // 20: google.protobuf.Timestamp
-	(*fieldmaskpb.FieldMask)(nil),       // 21: google.protobuf.FieldMask
-	(*RequestId)(nil),                   // 22: kvraft.v1.RequestId
-	(*ResponseHeader)(nil),              // 23: kvraft.v1.ResponseHeader
-	(Consistency)(0),                    // 24: kvraft.v1.Consistency
+	(*UploadContactsRequest)(nil),       // 7: kvraft.v1.UploadContactsRequest
+	(*UploadContactsResponse)(nil),      // 8: kvraft.v1.UploadContactsResponse
+	(*FindUsersRequest)(nil),            // 9: kvraft.v1.FindUsersRequest
+	(*FindUsersResponse)(nil),           // 10: kvraft.v1.FindUsersResponse
+	(*GetContactRequest)(nil),           // 11: kvraft.v1.GetContactRequest
+	(*GetContactResponse)(nil),          // 12: kvraft.v1.GetContactResponse
+	(*DeleteContactRequest)(nil),        // 13: kvraft.v1.DeleteContactRequest
+	(*DeleteContactResponse)(nil),       // 14: kvraft.v1.DeleteContactResponse
+	(*ListContactsRequest)(nil),         // 15: kvraft.v1.ListContactsRequest
+	(*ListContactsResponse)(nil),        // 16: kvraft.v1.ListContactsResponse
+	(*BlockUserRequest)(nil),            // 17: kvraft.v1.BlockUserRequest
+	(*BlockUserResponse)(nil),           // 18: kvraft.v1.BlockUserResponse
+	(*UnblockUserRequest)(nil),          // 19: kvraft.v1.UnblockUserRequest
+	(*UnblockUserResponse)(nil),         // 20: kvraft.v1.UnblockUserResponse
+	(*ListBlockedUsersRequest)(nil),     // 21: kvraft.v1.ListBlockedUsersRequest
+	(*BlockedUser)(nil),                 // 22: kvraft.v1.BlockedUser
+	(*ListBlockedUsersResponse)(nil),    // 23: kvraft.v1.ListBlockedUsersResponse
+	(*timestamppb.Timestamp)(nil),       // 24: google.protobuf.Timestamp
+	(*fieldmaskpb.FieldMask)(nil),       // 25: google.protobuf.FieldMask
+	(*RequestId)(nil),                   // 26: kvraft.v1.RequestId
+	(*ResponseHeader)(nil),              // 27: kvraft.v1.ResponseHeader
+	(Consistency)(0),                    // 28: kvraft.v1.Consistency
 }
 var file_kvraft_v1_contact_proto_depIdxs = []int32{
-	20, // 0: kvraft.v1.Contact.mute_until:type_name -> google.protobuf.Timestamp
+	24, // 0: kvraft.v1.Contact.mute_until:type_name -> google.protobuf.Timestamp
 	1,  // 1: kvraft.v1.ContactUpdate.contact:type_name -> kvraft.v1.Contact
-	21, // 2: kvraft.v1.ContactUpdate.update_mask:type_name -> google.protobuf.FieldMask
+	25, // 2: kvraft.v1.ContactUpdate.update_mask:type_name -> google.protobuf.FieldMask
 	2,  // 3: kvraft.v1.UpdateContactRequest.update:type_name -> kvraft.v1.ContactUpdate
-	22, // 4: kvraft.v1.UpdateContactRequest.request_id:type_name -> kvraft.v1.RequestId
-	23, // 5: kvraft.v1.UpdateContactResponse.header:type_name -> kvraft.v1.ResponseHeader
+	26, // 4: kvraft.v1.UpdateContactRequest.request_id:type_name -> kvraft.v1.RequestId
+	27, // 5: kvraft.v1.UpdateContactResponse.header:type_name -> kvraft.v1.ResponseHeader
 	1,  // 6: kvraft.v1.UpdateContactResponse.contact:type_name -> kvraft.v1.Contact
 	2,  // 7: kvraft.v1.BatchUpdateContactsRequest.updates:type_name -> kvraft.v1.ContactUpdate
-	22, // 8: kvraft.v1.BatchUpdateContactsRequest.request_id:type_name -> kvraft.v1.RequestId
-	23, // 9: kvraft.v1.BatchUpdateContactsResponse.header:type_name -> kvraft.v1.ResponseHeader
-	24, // 10: kvraft.v1.GetContactRequest.consistency:type_name -> kvraft.v1.Consistency
-	23, // 11: kvraft.v1.GetContactResponse.header:type_name -> kvraft.v1.ResponseHeader
-	1,  // 12: kvraft.v1.GetContactResponse.contact:type_name -> kvraft.v1.Contact
-	22, // 13: kvraft.v1.DeleteContactRequest.request_id:type_name -> kvraft.v1.RequestId
-	23, // 14: kvraft.v1.DeleteContactResponse.header:type_name -> kvraft.v1.ResponseHeader
-	24, // 15: kvraft.v1.ListContactsRequest.consistency:type_name -> kvraft.v1.Consistency
-	23, // 16: kvraft.v1.ListContactsResponse.header:type_name -> kvraft.v1.ResponseHeader
-	1,  // 17: kvraft.v1.ListContactsResponse.contacts:type_name -> kvraft.v1.Contact
-	0,  // 18: kvraft.v1.BlockUserRequest.scope:type_name -> kvraft.v1.BlockScope
-	22, // 19: kvraft.v1.BlockUserRequest.request_id:type_name -> kvraft.v1.RequestId
-	23, // 20: kvraft.v1.BlockUserResponse.header:type_name -> kvraft.v1.ResponseHeader
-	22, // 21: kvraft.v1.UnblockUserRequest.request_id:type_name -> kvraft.v1.RequestId
-	23, // 22: kvraft.v1.UnblockUserResponse.header:type_name -> kvraft.v1.ResponseHeader
-	24, // 23: kvraft.v1.ListBlockedUsersRequest.consistency:type_name -> kvraft.v1.Consistency
-	0,  // 24: kvraft.v1.BlockedUser.scope:type_name -> kvraft.v1.BlockScope
-	20, // 25: kvraft.v1.BlockedUser.block_time:type_name -> google.protobuf.Timestamp
-	20, // 26: kvraft.v1.BlockedUser.widen_time:type_name -> google.protobuf.Timestamp
-	23, // 27: kvraft.v1.ListBlockedUsersResponse.header:type_name -> kvraft.v1.ResponseHeader
-	18, // 28: kvraft.v1.ListBlockedUsersResponse.blocked_users:type_name -> kvraft.v1.BlockedUser
-	3,  // 29: kvraft.v1.ContactService.UpdateContact:input_type -> kvraft.v1.UpdateContactRequest
-	5,  // 30: kvraft.v1.ContactService.BatchUpdateContacts:input_type -> kvraft.v1.BatchUpdateContactsRequest
-	7,  // 31: kvraft.v1.ContactService.GetContact:input_type -> kvraft.v1.GetContactRequest
-	9,  // 32: kvraft.v1.ContactService.DeleteContact:input_type -> kvraft.v1.DeleteContactRequest
-	11, // 33: kvraft.v1.ContactService.ListContacts:input_type -> kvraft.v1.ListContactsRequest
-	13, // 34: kvraft.v1.ContactService.BlockUser:input_type -> kvraft.v1.BlockUserRequest
-	15, // 35: kvraft.v1.ContactService.UnblockUser:input_type -> kvraft.v1.UnblockUserRequest
-	17, // 36: kvraft.v1.ContactService.ListBlockedUsers:input_type -> kvraft.v1.ListBlockedUsersRequest
-	4,  // 37: kvraft.v1.ContactService.UpdateContact:output_type -> kvraft.v1.UpdateContactResponse
-	6,  // 38: kvraft.v1.ContactService.BatchUpdateContacts:output_type -> kvraft.v1.BatchUpdateContactsResponse
-	8,  // 39: kvraft.v1.ContactService.GetContact:output_type -> kvraft.v1.GetContactResponse
-	10, // 40: kvraft.v1.ContactService.DeleteContact:output_type -> kvraft.v1.DeleteContactResponse
-	12, // 41: kvraft.v1.ContactService.ListContacts:output_type -> kvraft.v1.ListContactsResponse
-	14, // 42: kvraft.v1.ContactService.BlockUser:output_type -> kvraft.v1.BlockUserResponse
-	16, // 43: kvraft.v1.ContactService.UnblockUser:output_type -> kvraft.v1.UnblockUserResponse
-	19, // 44: kvraft.v1.ContactService.ListBlockedUsers:output_type -> kvraft.v1.ListBlockedUsersResponse
-	37, // [37:45] is the sub-list for method output_type
-	29, // [29:37] is the sub-list for method input_type
-	29, // [29:29] is the sub-list for extension type_name
-	29, // [29:29] is the sub-list for extension extendee
-	0,  // [0:29] is the sub-list for field type_name
+	26, // 8: kvraft.v1.BatchUpdateContactsRequest.request_id:type_name -> kvraft.v1.RequestId
+	27, // 9: kvraft.v1.BatchUpdateContactsResponse.header:type_name -> kvraft.v1.ResponseHeader
+	2,  // 10: kvraft.v1.UploadContactsRequest.updates:type_name -> kvraft.v1.ContactUpdate
+	26, // 11: kvraft.v1.UploadContactsRequest.request_id:type_name -> kvraft.v1.RequestId
+	27, // 12: kvraft.v1.UploadContactsResponse.header:type_name -> kvraft.v1.ResponseHeader
+	27, // 13: kvraft.v1.FindUsersResponse.header:type_name -> kvraft.v1.ResponseHeader
+	28, // 14: kvraft.v1.GetContactRequest.consistency:type_name -> kvraft.v1.Consistency
+	27, // 15: kvraft.v1.GetContactResponse.header:type_name -> kvraft.v1.ResponseHeader
+	1,  // 16: kvraft.v1.GetContactResponse.contact:type_name -> kvraft.v1.Contact
+	26, // 17: kvraft.v1.DeleteContactRequest.request_id:type_name -> kvraft.v1.RequestId
+	27, // 18: kvraft.v1.DeleteContactResponse.header:type_name -> kvraft.v1.ResponseHeader
+	28, // 19: kvraft.v1.ListContactsRequest.consistency:type_name -> kvraft.v1.Consistency
+	27, // 20: kvraft.v1.ListContactsResponse.header:type_name -> kvraft.v1.ResponseHeader
+	1,  // 21: kvraft.v1.ListContactsResponse.contacts:type_name -> kvraft.v1.Contact
+	0,  // 22: kvraft.v1.BlockUserRequest.scope:type_name -> kvraft.v1.BlockScope
+	26, // 23: kvraft.v1.BlockUserRequest.request_id:type_name -> kvraft.v1.RequestId
+	27, // 24: kvraft.v1.BlockUserResponse.header:type_name -> kvraft.v1.ResponseHeader
+	26, // 25: kvraft.v1.UnblockUserRequest.request_id:type_name -> kvraft.v1.RequestId
+	27, // 26: kvraft.v1.UnblockUserResponse.header:type_name -> kvraft.v1.ResponseHeader
+	28, // 27: kvraft.v1.ListBlockedUsersRequest.consistency:type_name -> kvraft.v1.Consistency
+	0,  // 28: kvraft.v1.BlockedUser.scope:type_name -> kvraft.v1.BlockScope
+	24, // 29: kvraft.v1.BlockedUser.block_time:type_name -> google.protobuf.Timestamp
+	24, // 30: kvraft.v1.BlockedUser.widen_time:type_name -> google.protobuf.Timestamp
+	27, // 31: kvraft.v1.ListBlockedUsersResponse.header:type_name -> kvraft.v1.ResponseHeader
+	22, // 32: kvraft.v1.ListBlockedUsersResponse.blocked_users:type_name -> kvraft.v1.BlockedUser
+	3,  // 33: kvraft.v1.ContactService.UpdateContact:input_type -> kvraft.v1.UpdateContactRequest
+	5,  // 34: kvraft.v1.ContactService.BatchUpdateContacts:input_type -> kvraft.v1.BatchUpdateContactsRequest
+	7,  // 35: kvraft.v1.ContactService.UploadContacts:input_type -> kvraft.v1.UploadContactsRequest
+	9,  // 36: kvraft.v1.ContactService.FindUsers:input_type -> kvraft.v1.FindUsersRequest
+	11, // 37: kvraft.v1.ContactService.GetContact:input_type -> kvraft.v1.GetContactRequest
+	13, // 38: kvraft.v1.ContactService.DeleteContact:input_type -> kvraft.v1.DeleteContactRequest
+	15, // 39: kvraft.v1.ContactService.ListContacts:input_type -> kvraft.v1.ListContactsRequest
+	17, // 40: kvraft.v1.ContactService.BlockUser:input_type -> kvraft.v1.BlockUserRequest
+	19, // 41: kvraft.v1.ContactService.UnblockUser:input_type -> kvraft.v1.UnblockUserRequest
+	21, // 42: kvraft.v1.ContactService.ListBlockedUsers:input_type -> kvraft.v1.ListBlockedUsersRequest
+	4,  // 43: kvraft.v1.ContactService.UpdateContact:output_type -> kvraft.v1.UpdateContactResponse
+	6,  // 44: kvraft.v1.ContactService.BatchUpdateContacts:output_type -> kvraft.v1.BatchUpdateContactsResponse
+	8,  // 45: kvraft.v1.ContactService.UploadContacts:output_type -> kvraft.v1.UploadContactsResponse
+	10, // 46: kvraft.v1.ContactService.FindUsers:output_type -> kvraft.v1.FindUsersResponse
+	12, // 47: kvraft.v1.ContactService.GetContact:output_type -> kvraft.v1.GetContactResponse
+	14, // 48: kvraft.v1.ContactService.DeleteContact:output_type -> kvraft.v1.DeleteContactResponse
+	16, // 49: kvraft.v1.ContactService.ListContacts:output_type -> kvraft.v1.ListContactsResponse
+	18, // 50: kvraft.v1.ContactService.BlockUser:output_type -> kvraft.v1.BlockUserResponse
+	20, // 51: kvraft.v1.ContactService.UnblockUser:output_type -> kvraft.v1.UnblockUserResponse
+	23, // 52: kvraft.v1.ContactService.ListBlockedUsers:output_type -> kvraft.v1.ListBlockedUsersResponse
+	43, // [43:53] is the sub-list for method output_type
+	33, // [33:43] is the sub-list for method input_type
+	33, // [33:33] is the sub-list for extension type_name
+	33, // [33:33] is the sub-list for extension extendee
+	0,  // [0:33] is the sub-list for field type_name
 }
 
 func init() { file_kvraft_v1_contact_proto_init() }
@@ -1608,14 +1879,14 @@ func file_kvraft_v1_contact_proto_init() {
 	}
 	file_kvraft_v1_common_proto_init()
 	file_kvraft_v1_operation_proto_init()
-	file_kvraft_v1_contact_proto_msgTypes[10].OneofWrappers = []any{}
+	file_kvraft_v1_contact_proto_msgTypes[14].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_kvraft_v1_contact_proto_rawDesc), len(file_kvraft_v1_contact_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   19,
+			NumMessages:   23,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -26,6 +26,8 @@ const _ = grpc.SupportPackageIsVersion9
 const (
 	ContactService_UpdateContact_FullMethodName       = "/kvraft.v1.ContactService/UpdateContact"
 	ContactService_BatchUpdateContacts_FullMethodName = "/kvraft.v1.ContactService/BatchUpdateContacts"
+	ContactService_UploadContacts_FullMethodName      = "/kvraft.v1.ContactService/UploadContacts"
+	ContactService_FindUsers_FullMethodName           = "/kvraft.v1.ContactService/FindUsers"
 	ContactService_GetContact_FullMethodName          = "/kvraft.v1.ContactService/GetContact"
 	ContactService_DeleteContact_FullMethodName       = "/kvraft.v1.ContactService/DeleteContact"
 	ContactService_ListContacts_FullMethodName        = "/kvraft.v1.ContactService/ListContacts"
@@ -38,21 +40,29 @@ const (
 //
 // For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
 //
-// Manages contacts and block lists. Served by every node. Every RPC returns NOT_FOUND with reason
-// USER_NOT_FOUND unless the user has a registered device.
+// Manages contacts and block lists. Served by every node. A request with a `user_id` returns NOT_FOUND
+// with reason USER_NOT_FOUND unless that user has a registered device.
 type ContactServiceClient interface {
 	// Creates or updates a contact. A mismatched `etag` returns ABORTED with reason ETAG_MISMATCH.
-	// Exceeding 10,000 contacts returns RESOURCE_EXHAUSTED with reason TOO_MANY_CONTACTS.
+	// Exceeding 10,000 contacts returns RESOURCE_EXHAUSTED with reason TOO_MANY_CONTACTS. From feature
+	// level 9, an update that changes no field keeps the contact's etag, and is not listed as a change.
 	UpdateContact(ctx context.Context, in *UpdateContactRequest, opts ...grpc.CallOption) (*UpdateContactResponse, error)
 	// Atomically creates or updates up to 500 contacts in one revision. Errors are the same as for
 	// UpdateContact.
 	BatchUpdateContacts(ctx context.Context, in *BatchUpdateContactsRequest, opts ...grpc.CallOption) (*BatchUpdateContactsResponse, error)
+	// Makes the contacts match an address book of up to 10,000 entries, and writes only the differences.
+	// Validation and the limit of contacts precede the first write. The call is not atomic: repeat it
+	// after an unknown outcome. It cannot be part of a Pipeline batch.
+	UploadContacts(ctx context.Context, in *UploadContactsRequest, opts ...grpc.CallOption) (*UploadContactsResponse, error)
+	// Returns which of up to 1,000 IDs belong to users. The caller needs read access to each, so an end
+	// user can ask only about their own. The call fails if one of their cells is unavailable.
+	FindUsers(ctx context.Context, in *FindUsersRequest, opts ...grpc.CallOption) (*FindUsersResponse, error)
 	// Reads a contact. An unknown contact returns NOT_FOUND with reason CONTACT_NOT_FOUND.
 	GetContact(ctx context.Context, in *GetContactRequest, opts ...grpc.CallOption) (*GetContactResponse, error)
 	// Deletes a contact. Deleting a missing contact succeeds regardless of `etag`.
 	DeleteContact(ctx context.Context, in *DeleteContactRequest, opts ...grpc.CallOption) (*DeleteContactResponse, error)
 	// Lists contacts by ID, or the changes after `since_revision`. A revision that is in the future or
-	// predates the last 10,000 deletions returns OUT_OF_RANGE with reason RESYNC_REQUIRED; list all
+	// predates about the last 10,000 deletions returns OUT_OF_RANGE with reason RESYNC_REQUIRED; list all
 	// contacts again in that case. Later pages reflect concurrent writes, so apply pages in order.
 	//
 	// A revision from before the user's oldest device or a restore also returns RESYNC_REQUIRED. A
@@ -92,6 +102,26 @@ func (c *contactServiceClient) BatchUpdateContacts(ctx context.Context, in *Batc
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(BatchUpdateContactsResponse)
 	err := c.cc.Invoke(ctx, ContactService_BatchUpdateContacts_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *contactServiceClient) UploadContacts(ctx context.Context, in *UploadContactsRequest, opts ...grpc.CallOption) (*UploadContactsResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(UploadContactsResponse)
+	err := c.cc.Invoke(ctx, ContactService_UploadContacts_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *contactServiceClient) FindUsers(ctx context.Context, in *FindUsersRequest, opts ...grpc.CallOption) (*FindUsersResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(FindUsersResponse)
+	err := c.cc.Invoke(ctx, ContactService_FindUsers_FullMethodName, in, out, cOpts...)
 	if err != nil {
 		return nil, err
 	}
@@ -162,21 +192,29 @@ func (c *contactServiceClient) ListBlockedUsers(ctx context.Context, in *ListBlo
 // All implementations must embed UnimplementedContactServiceServer
 // for forward compatibility.
 //
-// Manages contacts and block lists. Served by every node. Every RPC returns NOT_FOUND with reason
-// USER_NOT_FOUND unless the user has a registered device.
+// Manages contacts and block lists. Served by every node. A request with a `user_id` returns NOT_FOUND
+// with reason USER_NOT_FOUND unless that user has a registered device.
 type ContactServiceServer interface {
 	// Creates or updates a contact. A mismatched `etag` returns ABORTED with reason ETAG_MISMATCH.
-	// Exceeding 10,000 contacts returns RESOURCE_EXHAUSTED with reason TOO_MANY_CONTACTS.
+	// Exceeding 10,000 contacts returns RESOURCE_EXHAUSTED with reason TOO_MANY_CONTACTS. From feature
+	// level 9, an update that changes no field keeps the contact's etag, and is not listed as a change.
 	UpdateContact(context.Context, *UpdateContactRequest) (*UpdateContactResponse, error)
 	// Atomically creates or updates up to 500 contacts in one revision. Errors are the same as for
 	// UpdateContact.
 	BatchUpdateContacts(context.Context, *BatchUpdateContactsRequest) (*BatchUpdateContactsResponse, error)
+	// Makes the contacts match an address book of up to 10,000 entries, and writes only the differences.
+	// Validation and the limit of contacts precede the first write. The call is not atomic: repeat it
+	// after an unknown outcome. It cannot be part of a Pipeline batch.
+	UploadContacts(context.Context, *UploadContactsRequest) (*UploadContactsResponse, error)
+	// Returns which of up to 1,000 IDs belong to users. The caller needs read access to each, so an end
+	// user can ask only about their own. The call fails if one of their cells is unavailable.
+	FindUsers(context.Context, *FindUsersRequest) (*FindUsersResponse, error)
 	// Reads a contact. An unknown contact returns NOT_FOUND with reason CONTACT_NOT_FOUND.
 	GetContact(context.Context, *GetContactRequest) (*GetContactResponse, error)
 	// Deletes a contact. Deleting a missing contact succeeds regardless of `etag`.
 	DeleteContact(context.Context, *DeleteContactRequest) (*DeleteContactResponse, error)
 	// Lists contacts by ID, or the changes after `since_revision`. A revision that is in the future or
-	// predates the last 10,000 deletions returns OUT_OF_RANGE with reason RESYNC_REQUIRED; list all
+	// predates about the last 10,000 deletions returns OUT_OF_RANGE with reason RESYNC_REQUIRED; list all
 	// contacts again in that case. Later pages reflect concurrent writes, so apply pages in order.
 	//
 	// A revision from before the user's oldest device or a restore also returns RESYNC_REQUIRED. A
@@ -207,6 +245,12 @@ func (UnimplementedContactServiceServer) UpdateContact(context.Context, *UpdateC
 }
 func (UnimplementedContactServiceServer) BatchUpdateContacts(context.Context, *BatchUpdateContactsRequest) (*BatchUpdateContactsResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method BatchUpdateContacts not implemented")
+}
+func (UnimplementedContactServiceServer) UploadContacts(context.Context, *UploadContactsRequest) (*UploadContactsResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method UploadContacts not implemented")
+}
+func (UnimplementedContactServiceServer) FindUsers(context.Context, *FindUsersRequest) (*FindUsersResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method FindUsers not implemented")
 }
 func (UnimplementedContactServiceServer) GetContact(context.Context, *GetContactRequest) (*GetContactResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method GetContact not implemented")
@@ -279,6 +323,42 @@ func _ContactService_BatchUpdateContacts_Handler(srv interface{}, ctx context.Co
 	}
 	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
 		return srv.(ContactServiceServer).BatchUpdateContacts(ctx, req.(*BatchUpdateContactsRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _ContactService_UploadContacts_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(UploadContactsRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(ContactServiceServer).UploadContacts(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: ContactService_UploadContacts_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(ContactServiceServer).UploadContacts(ctx, req.(*UploadContactsRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _ContactService_FindUsers_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(FindUsersRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(ContactServiceServer).FindUsers(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: ContactService_FindUsers_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(ContactServiceServer).FindUsers(ctx, req.(*FindUsersRequest))
 	}
 	return interceptor(ctx, in, info, handler)
 }
@@ -405,6 +485,14 @@ var ContactService_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "BatchUpdateContacts",
 			Handler:    _ContactService_BatchUpdateContacts_Handler,
+		},
+		{
+			MethodName: "UploadContacts",
+			Handler:    _ContactService_UploadContacts_Handler,
+		},
+		{
+			MethodName: "FindUsers",
+			Handler:    _ContactService_FindUsers_Handler,
 		},
 		{
 			MethodName: "GetContact",

@@ -8470,9 +8470,13 @@ type MessageEvent_Synchronize struct {
 	Deferrable bool `protobuf:"varint,4,opt,name=deferrable,proto3" json:"deferrable,omitempty"`
 	// Number of missed messages that the history may lack, apart from silent ones. It includes those
 	// of an unacknowledged event that this one has replaced.
-	LostMessages  uint64 `protobuf:"varint,5,opt,name=lost_messages,json=lostMessages,proto3" json:"lost_messages,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	LostMessages uint64 `protobuf:"varint,5,opt,name=lost_messages,json=lostMessages,proto3" json:"lost_messages,omitempty"`
+	// Whether the user's contacts, blocks or settings may have changed, so that the device should also
+	// read those. Such an event is ephemeral, and needs `Attach.reaction_events` or
+	// `Hello.ephemeral_read_receipts`.
+	AccountChanged bool `protobuf:"varint,6,opt,name=account_changed,json=accountChanged,proto3" json:"account_changed,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *MessageEvent_Synchronize) Reset() {
@@ -8549,6 +8553,13 @@ func (x *MessageEvent_Synchronize) GetLostMessages() uint64 {
 		return x.LostMessages
 	}
 	return 0
+}
+
+func (x *MessageEvent_Synchronize) GetAccountChanged() bool {
+	if x != nil {
+		return x.AccountChanged
+	}
+	return false
 }
 
 type isMessageEvent_Synchronize_Conversation interface {
@@ -9993,7 +10004,7 @@ const file_kvraft_v1_message_proto_rawDesc = "" +
 	"\x06system\x18\x13 \x01(\bR\x06system\x12F\n" +
 	"\x11last_receipt_time\x18\x14 \x01(\v2\x1a.google.protobuf.TimestampR\x0flastReceiptTime\x12?\n" +
 	"\roriginal_time\x18\x15 \x01(\v2\x1a.google.protobuf.TimestampR\foriginalTimeB\r\n" +
-	"\vdestination\"\x95\x0e\n" +
+	"\vdestination\"\xc4\x0e\n" +
 	"\fMessageEvent\x128\n" +
 	"\x06edited\x18\x01 \x01(\v2\x1e.kvraft.v1.MessageEvent.TargetH\x00R\x06edited\x12:\n" +
 	"\adeleted\x18\x02 \x01(\v2\x1e.kvraft.v1.MessageEvent.TargetH\x00R\adeleted\x122\n" +
@@ -10017,7 +10028,7 @@ const file_kvraft_v1_message_proto_rawDesc = "" +
 	"\treactions\x18\x03 \x01(\v2\x14.kvraft.v1.ReactionsR\treactions\x1a\f\n" +
 	"\n" +
 	"LowPrekeys\x1a\x12\n" +
-	"\x10DirectoryChanged\x1a\xc7\x01\n" +
+	"\x10DirectoryChanged\x1a\xf6\x01\n" +
 	"\vSynchronize\x12\x19\n" +
 	"\apeer_id\x18\x01 \x01(\tH\x00R\x06peerId\x12\x1b\n" +
 	"\bgroup_id\x18\x02 \x01(\tH\x00R\agroupId\x12%\n" +
@@ -10025,7 +10036,8 @@ const file_kvraft_v1_message_proto_rawDesc = "" +
 	"\n" +
 	"deferrable\x18\x04 \x01(\bR\n" +
 	"deferrable\x12)\n" +
-	"\rlost_messages\x18\x05 \x01(\x04B\x04ػ\x18\tR\flostMessagesB\x0e\n" +
+	"\rlost_messages\x18\x05 \x01(\x04B\x04ػ\x18\tR\flostMessages\x12-\n" +
+	"\x0faccount_changed\x18\x06 \x01(\bB\x04ػ\x18\tR\x0eaccountChangedB\x0e\n" +
 	"\fconversation\x1aA\n" +
 	"\vGroupUpdate\x12\x1c\n" +
 	"\x06fields\x18\x01 \x03(\tB\x04\xe0\xbb\x18 R\x06fields\x12\x14\n" +

@@ -52,6 +52,7 @@ type UserDataCommand struct {
 	//	*UserDataCommand_DeleteContact
 	//	*UserDataCommand_BlockUser
 	//	*UserDataCommand_UnblockUser
+	//	*UserDataCommand_ChangeContacts
 	//	*UserDataCommand_CreateGroup
 	//	*UserDataCommand_UpdateGroup
 	//	*UserDataCommand_DeleteGroup
@@ -275,6 +276,15 @@ func (x *UserDataCommand) GetUnblockUser() *UnblockUserRequest {
 	if x != nil {
 		if x, ok := x.Command.(*UserDataCommand_UnblockUser); ok {
 			return x.UnblockUser
+		}
+	}
+	return nil
+}
+
+func (x *UserDataCommand) GetChangeContacts() *ChangeContactsCommand {
+	if x != nil {
+		if x, ok := x.Command.(*UserDataCommand_ChangeContacts); ok {
+			return x.ChangeContacts
 		}
 	}
 	return nil
@@ -818,6 +828,11 @@ type UserDataCommand_UnblockUser struct {
 	UnblockUser *UnblockUserRequest `protobuf:"bytes,14,opt,name=unblock_user,json=unblockUser,proto3,oneof"`
 }
 
+type UserDataCommand_ChangeContacts struct {
+	// Internal: one step of ContactService.UploadContacts.
+	ChangeContacts *ChangeContactsCommand `protobuf:"bytes,19,opt,name=change_contacts,json=changeContacts,proto3,oneof"`
+}
+
 type UserDataCommand_CreateGroup struct {
 	// Runs GroupService.CreateGroup.
 	CreateGroup *CreateGroupRequest `protobuf:"bytes,20,opt,name=create_group,json=createGroup,proto3,oneof"`
@@ -1102,6 +1117,8 @@ func (*UserDataCommand_DeleteContact) isUserDataCommand_Command() {}
 func (*UserDataCommand_BlockUser) isUserDataCommand_Command() {}
 
 func (*UserDataCommand_UnblockUser) isUserDataCommand_Command() {}
+
+func (*UserDataCommand_ChangeContacts) isUserDataCommand_Command() {}
 
 func (*UserDataCommand_CreateGroup) isUserDataCommand_Command() {}
 
@@ -1597,6 +1614,88 @@ func (x *FailDeliveryCommand) GetReason() string {
 	return ""
 }
 
+// Internal: one step of an upload of contacts.
+type ChangeContactsCommand struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// ID of the user.
+	UserId string `protobuf:"bytes,1,opt,name=user_id,json=userId,proto3" json:"user_id,omitempty"`
+	// Updates of different contacts.
+	Updates []*ContactUpdate `protobuf:"bytes,2,rep,name=updates,proto3" json:"updates,omitempty"`
+	// IDs of contacts to delete. A command has either these or `updates`.
+	RemovedIds []string `protobuf:"bytes,3,rep,name=removed_ids,json=removedIds,proto3" json:"removed_ids,omitempty"`
+	// In the first step, which changes nothing: binds the request ID to the upload's content.
+	UploadDigest []byte `protobuf:"bytes,4,opt,name=upload_digest,json=uploadDigest,proto3" json:"upload_digest,omitempty"`
+	// Deduplicates this step.
+	RequestId     *RequestId `protobuf:"bytes,5,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ChangeContactsCommand) Reset() {
+	*x = ChangeContactsCommand{}
+	mi := &file_kvraft_v1_user_data_proto_msgTypes[5]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ChangeContactsCommand) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ChangeContactsCommand) ProtoMessage() {}
+
+func (x *ChangeContactsCommand) ProtoReflect() protoreflect.Message {
+	mi := &file_kvraft_v1_user_data_proto_msgTypes[5]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ChangeContactsCommand.ProtoReflect.Descriptor instead.
+func (*ChangeContactsCommand) Descriptor() ([]byte, []int) {
+	return file_kvraft_v1_user_data_proto_rawDescGZIP(), []int{5}
+}
+
+func (x *ChangeContactsCommand) GetUserId() string {
+	if x != nil {
+		return x.UserId
+	}
+	return ""
+}
+
+func (x *ChangeContactsCommand) GetUpdates() []*ContactUpdate {
+	if x != nil {
+		return x.Updates
+	}
+	return nil
+}
+
+func (x *ChangeContactsCommand) GetRemovedIds() []string {
+	if x != nil {
+		return x.RemovedIds
+	}
+	return nil
+}
+
+func (x *ChangeContactsCommand) GetUploadDigest() []byte {
+	if x != nil {
+		return x.UploadDigest
+	}
+	return nil
+}
+
+func (x *ChangeContactsCommand) GetRequestId() *RequestId {
+	if x != nil {
+		return x.RequestId
+	}
+	return nil
+}
+
 // Internal: writes the audit entry for a user export.
 type RecordExportCommand struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -1612,7 +1711,7 @@ type RecordExportCommand struct {
 
 func (x *RecordExportCommand) Reset() {
 	*x = RecordExportCommand{}
-	mi := &file_kvraft_v1_user_data_proto_msgTypes[5]
+	mi := &file_kvraft_v1_user_data_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1624,7 +1723,7 @@ func (x *RecordExportCommand) String() string {
 func (*RecordExportCommand) ProtoMessage() {}
 
 func (x *RecordExportCommand) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_user_data_proto_msgTypes[5]
+	mi := &file_kvraft_v1_user_data_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1637,7 +1736,7 @@ func (x *RecordExportCommand) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RecordExportCommand.ProtoReflect.Descriptor instead.
 func (*RecordExportCommand) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_user_data_proto_rawDescGZIP(), []int{5}
+	return file_kvraft_v1_user_data_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *RecordExportCommand) GetUserId() string {
@@ -1672,7 +1771,7 @@ type RecordOperationCommand struct {
 
 func (x *RecordOperationCommand) Reset() {
 	*x = RecordOperationCommand{}
-	mi := &file_kvraft_v1_user_data_proto_msgTypes[6]
+	mi := &file_kvraft_v1_user_data_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1684,7 +1783,7 @@ func (x *RecordOperationCommand) String() string {
 func (*RecordOperationCommand) ProtoMessage() {}
 
 func (x *RecordOperationCommand) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_user_data_proto_msgTypes[6]
+	mi := &file_kvraft_v1_user_data_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1697,7 +1796,7 @@ func (x *RecordOperationCommand) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RecordOperationCommand.ProtoReflect.Descriptor instead.
 func (*RecordOperationCommand) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_user_data_proto_rawDescGZIP(), []int{6}
+	return file_kvraft_v1_user_data_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *RecordOperationCommand) GetSubject() string {
@@ -1716,7 +1815,7 @@ type ForceRewriteCommand struct {
 
 func (x *ForceRewriteCommand) Reset() {
 	*x = ForceRewriteCommand{}
-	mi := &file_kvraft_v1_user_data_proto_msgTypes[7]
+	mi := &file_kvraft_v1_user_data_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1728,7 +1827,7 @@ func (x *ForceRewriteCommand) String() string {
 func (*ForceRewriteCommand) ProtoMessage() {}
 
 func (x *ForceRewriteCommand) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_user_data_proto_msgTypes[7]
+	mi := &file_kvraft_v1_user_data_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1741,7 +1840,7 @@ func (x *ForceRewriteCommand) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ForceRewriteCommand.ProtoReflect.Descriptor instead.
 func (*ForceRewriteCommand) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_user_data_proto_rawDescGZIP(), []int{7}
+	return file_kvraft_v1_user_data_proto_rawDescGZIP(), []int{8}
 }
 
 // The result of a UserDataCommand, in the field with the command's name. Headers are empty, except
@@ -1767,6 +1866,7 @@ type UserDataResponse struct {
 	//	*UserDataResponse_DeleteContact
 	//	*UserDataResponse_BlockUser
 	//	*UserDataResponse_UnblockUser
+	//	*UserDataResponse_ChangeContacts
 	//	*UserDataResponse_CreateGroup
 	//	*UserDataResponse_UpdateGroup
 	//	*UserDataResponse_DeleteGroup
@@ -1825,7 +1925,7 @@ type UserDataResponse struct {
 
 func (x *UserDataResponse) Reset() {
 	*x = UserDataResponse{}
-	mi := &file_kvraft_v1_user_data_proto_msgTypes[8]
+	mi := &file_kvraft_v1_user_data_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1837,7 +1937,7 @@ func (x *UserDataResponse) String() string {
 func (*UserDataResponse) ProtoMessage() {}
 
 func (x *UserDataResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_user_data_proto_msgTypes[8]
+	mi := &file_kvraft_v1_user_data_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1850,7 +1950,7 @@ func (x *UserDataResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UserDataResponse.ProtoReflect.Descriptor instead.
 func (*UserDataResponse) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_user_data_proto_rawDescGZIP(), []int{8}
+	return file_kvraft_v1_user_data_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *UserDataResponse) GetResponse() isUserDataResponse_Response {
@@ -1990,6 +2090,15 @@ func (x *UserDataResponse) GetUnblockUser() *UnblockUserResponse {
 	if x != nil {
 		if x, ok := x.Response.(*UserDataResponse_UnblockUser); ok {
 			return x.UnblockUser
+		}
+	}
+	return nil
+}
+
+func (x *UserDataResponse) GetChangeContacts() *UploadContactsResponse {
+	if x != nil {
+		if x, ok := x.Response.(*UserDataResponse_ChangeContacts); ok {
+			return x.ChangeContacts
 		}
 	}
 	return nil
@@ -2533,6 +2642,11 @@ type UserDataResponse_UnblockUser struct {
 	UnblockUser *UnblockUserResponse `protobuf:"bytes,14,opt,name=unblock_user,json=unblockUser,proto3,oneof"`
 }
 
+type UserDataResponse_ChangeContacts struct {
+	// Internal: result of ChangeContactsCommand.
+	ChangeContacts *UploadContactsResponse `protobuf:"bytes,19,opt,name=change_contacts,json=changeContacts,proto3,oneof"`
+}
+
 type UserDataResponse_CreateGroup struct {
 	// Result of GroupService.CreateGroup.
 	CreateGroup *CreateGroupResponse `protobuf:"bytes,20,opt,name=create_group,json=createGroup,proto3,oneof"`
@@ -2819,6 +2933,8 @@ func (*UserDataResponse_BlockUser) isUserDataResponse_Response() {}
 
 func (*UserDataResponse_UnblockUser) isUserDataResponse_Response() {}
 
+func (*UserDataResponse_ChangeContacts) isUserDataResponse_Response() {}
+
 func (*UserDataResponse_CreateGroup) isUserDataResponse_Response() {}
 
 func (*UserDataResponse_UpdateGroup) isUserDataResponse_Response() {}
@@ -2932,7 +3048,7 @@ type ConnectDeviceResult struct {
 
 func (x *ConnectDeviceResult) Reset() {
 	*x = ConnectDeviceResult{}
-	mi := &file_kvraft_v1_user_data_proto_msgTypes[9]
+	mi := &file_kvraft_v1_user_data_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2944,7 +3060,7 @@ func (x *ConnectDeviceResult) String() string {
 func (*ConnectDeviceResult) ProtoMessage() {}
 
 func (x *ConnectDeviceResult) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_user_data_proto_msgTypes[9]
+	mi := &file_kvraft_v1_user_data_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2957,7 +3073,7 @@ func (x *ConnectDeviceResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ConnectDeviceResult.ProtoReflect.Descriptor instead.
 func (*ConnectDeviceResult) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_user_data_proto_rawDescGZIP(), []int{9}
+	return file_kvraft_v1_user_data_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *ConnectDeviceResult) GetSession() *Session {
@@ -2976,7 +3092,7 @@ type SetReachabilityResponse struct {
 
 func (x *SetReachabilityResponse) Reset() {
 	*x = SetReachabilityResponse{}
-	mi := &file_kvraft_v1_user_data_proto_msgTypes[10]
+	mi := &file_kvraft_v1_user_data_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2988,7 +3104,7 @@ func (x *SetReachabilityResponse) String() string {
 func (*SetReachabilityResponse) ProtoMessage() {}
 
 func (x *SetReachabilityResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_user_data_proto_msgTypes[10]
+	mi := &file_kvraft_v1_user_data_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3001,7 +3117,7 @@ func (x *SetReachabilityResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetReachabilityResponse.ProtoReflect.Descriptor instead.
 func (*SetReachabilityResponse) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_user_data_proto_rawDescGZIP(), []int{10}
+	return file_kvraft_v1_user_data_proto_rawDescGZIP(), []int{11}
 }
 
 // Internal: result of RenewGatewayLeaseCommand.
@@ -3015,7 +3131,7 @@ type RenewGatewayLeaseResponse struct {
 
 func (x *RenewGatewayLeaseResponse) Reset() {
 	*x = RenewGatewayLeaseResponse{}
-	mi := &file_kvraft_v1_user_data_proto_msgTypes[11]
+	mi := &file_kvraft_v1_user_data_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3027,7 +3143,7 @@ func (x *RenewGatewayLeaseResponse) String() string {
 func (*RenewGatewayLeaseResponse) ProtoMessage() {}
 
 func (x *RenewGatewayLeaseResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_user_data_proto_msgTypes[11]
+	mi := &file_kvraft_v1_user_data_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3040,7 +3156,7 @@ func (x *RenewGatewayLeaseResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RenewGatewayLeaseResponse.ProtoReflect.Descriptor instead.
 func (*RenewGatewayLeaseResponse) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_user_data_proto_rawDescGZIP(), []int{11}
+	return file_kvraft_v1_user_data_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *RenewGatewayLeaseResponse) GetRenewed() bool {
@@ -3061,7 +3177,7 @@ type FailDeliveryResponse struct {
 
 func (x *FailDeliveryResponse) Reset() {
 	*x = FailDeliveryResponse{}
-	mi := &file_kvraft_v1_user_data_proto_msgTypes[12]
+	mi := &file_kvraft_v1_user_data_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3073,7 +3189,7 @@ func (x *FailDeliveryResponse) String() string {
 func (*FailDeliveryResponse) ProtoMessage() {}
 
 func (x *FailDeliveryResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_user_data_proto_msgTypes[12]
+	mi := &file_kvraft_v1_user_data_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3086,7 +3202,7 @@ func (x *FailDeliveryResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FailDeliveryResponse.ProtoReflect.Descriptor instead.
 func (*FailDeliveryResponse) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_user_data_proto_rawDescGZIP(), []int{12}
+	return file_kvraft_v1_user_data_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *FailDeliveryResponse) GetDead() bool {
@@ -3105,7 +3221,7 @@ type RecordExportResponse struct {
 
 func (x *RecordExportResponse) Reset() {
 	*x = RecordExportResponse{}
-	mi := &file_kvraft_v1_user_data_proto_msgTypes[13]
+	mi := &file_kvraft_v1_user_data_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3117,7 +3233,7 @@ func (x *RecordExportResponse) String() string {
 func (*RecordExportResponse) ProtoMessage() {}
 
 func (x *RecordExportResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_user_data_proto_msgTypes[13]
+	mi := &file_kvraft_v1_user_data_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3130,7 +3246,7 @@ func (x *RecordExportResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RecordExportResponse.ProtoReflect.Descriptor instead.
 func (*RecordExportResponse) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_user_data_proto_rawDescGZIP(), []int{13}
+	return file_kvraft_v1_user_data_proto_rawDescGZIP(), []int{14}
 }
 
 // Internal: empty result of RecordOperationCommand.
@@ -3142,7 +3258,7 @@ type RecordOperationResponse struct {
 
 func (x *RecordOperationResponse) Reset() {
 	*x = RecordOperationResponse{}
-	mi := &file_kvraft_v1_user_data_proto_msgTypes[14]
+	mi := &file_kvraft_v1_user_data_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3154,7 +3270,7 @@ func (x *RecordOperationResponse) String() string {
 func (*RecordOperationResponse) ProtoMessage() {}
 
 func (x *RecordOperationResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_user_data_proto_msgTypes[14]
+	mi := &file_kvraft_v1_user_data_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3167,14 +3283,14 @@ func (x *RecordOperationResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RecordOperationResponse.ProtoReflect.Descriptor instead.
 func (*RecordOperationResponse) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_user_data_proto_rawDescGZIP(), []int{14}
+	return file_kvraft_v1_user_data_proto_rawDescGZIP(), []int{15}
 }
 
 var File_kvraft_v1_user_data_proto protoreflect.FileDescriptor
 
 const file_kvraft_v1_user_data_proto_rawDesc = "" +
 	"\n" +
-	"\x19kvraft/v1/user_data.proto\x12\tkvraft.v1\x1a\x15kvraft/v1/admin.proto\x1a\x14kvraft/v1/auth.proto\x1a\x16kvraft/v1/common.proto\x1a\x17kvraft/v1/contact.proto\x1a\x15kvraft/v1/group.proto\x1a\x17kvraft/v1/message.proto\x1a\x19kvraft/v1/operation.proto\x1a\x16kvraft/v1/prekey.proto\x1a\x17kvraft/v1/session.proto\"\x84)\n" +
+	"\x19kvraft/v1/user_data.proto\x12\tkvraft.v1\x1a\x15kvraft/v1/admin.proto\x1a\x14kvraft/v1/auth.proto\x1a\x16kvraft/v1/common.proto\x1a\x17kvraft/v1/contact.proto\x1a\x15kvraft/v1/group.proto\x1a\x17kvraft/v1/message.proto\x1a\x19kvraft/v1/operation.proto\x1a\x16kvraft/v1/prekey.proto\x1a\x17kvraft/v1/session.proto\"\xe6)\n" +
 	"\x0fUserDataCommand\x12K\n" +
 	"\x0fregister_device\x18\x01 \x01(\v2 .kvraft.v1.RegisterDeviceRequestH\x00R\x0eregisterDevice\x12E\n" +
 	"\rremove_device\x18\x02 \x01(\v2\x1e.kvraft.v1.RemoveDeviceRequestH\x00R\fremoveDevice\x12B\n" +
@@ -3195,7 +3311,9 @@ const file_kvraft_v1_user_data_proto_rawDesc = "" +
 	"\x0edelete_contact\x18\f \x01(\v2\x1f.kvraft.v1.DeleteContactRequestH\x00R\rdeleteContact\x12<\n" +
 	"\n" +
 	"block_user\x18\r \x01(\v2\x1b.kvraft.v1.BlockUserRequestH\x00R\tblockUser\x12B\n" +
-	"\funblock_user\x18\x0e \x01(\v2\x1d.kvraft.v1.UnblockUserRequestH\x00R\vunblockUser\x12B\n" +
+	"\funblock_user\x18\x0e \x01(\v2\x1d.kvraft.v1.UnblockUserRequestH\x00R\vunblockUser\x12`\n" +
+	"\x0fchange_contacts\x18\x13 \x01(\v2 .kvraft.v1.ChangeContactsCommandB\x13\xaa\xbb\x18\x0f\n" +
+	"\auser_id\x18\x04 \x01(\tH\x00R\x0echangeContacts\x12B\n" +
 	"\fcreate_group\x18\x14 \x01(\v2\x1d.kvraft.v1.CreateGroupRequestH\x00R\vcreateGroup\x12B\n" +
 	"\fupdate_group\x18\x15 \x01(\v2\x1d.kvraft.v1.UpdateGroupRequestH\x00R\vupdateGroup\x12B\n" +
 	"\fdelete_group\x18\x16 \x01(\v2\x1d.kvraft.v1.DeleteGroupRequestH\x00R\vdeleteGroup\x12O\n" +
@@ -3297,14 +3415,22 @@ const file_kvraft_v1_user_data_proto_rawDesc = "" +
 	"\auser_id\x18\x01 \x01(\tR\x06userId\x12\x1b\n" +
 	"\tdevice_id\x18\x02 \x01(\tR\bdeviceId\x12\x10\n" +
 	"\x03seq\x18\x03 \x01(\x04R\x03seq\x12\x1d\n" +
-	"\x06reason\x18\x04 \x01(\tB\x05\xb0\xbb\x18\x80\x02R\x06reason\"f\n" +
+	"\x06reason\x18\x04 \x01(\tB\x05\xb0\xbb\x18\x80\x02R\x06reason\"\xf3\x01\n" +
+	"\x15ChangeContactsCommand\x12\x17\n" +
+	"\auser_id\x18\x01 \x01(\tR\x06userId\x129\n" +
+	"\aupdates\x18\x02 \x03(\v2\x18.kvraft.v1.ContactUpdateB\x05\xe0\xbb\x18\xf4\x03R\aupdates\x12&\n" +
+	"\vremoved_ids\x18\x03 \x03(\tB\x05\xe0\xbb\x18\xf4\x03R\n" +
+	"removedIds\x12)\n" +
+	"\rupload_digest\x18\x04 \x01(\fB\x04\xb0\xbb\x18 R\fuploadDigest\x123\n" +
+	"\n" +
+	"request_id\x18\x05 \x01(\v2\x14.kvraft.v1.RequestIdR\trequestId\"f\n" +
 	"\x13RecordExportCommand\x12\x17\n" +
 	"\auser_id\x18\x01 \x01(\tR\x06userId\x12\x19\n" +
 	"\x04note\x18\x02 \x01(\tB\x05\xb0\xbb\x18\x80\x02R\x04note\x12\x1b\n" +
 	"\tis_lookup\x18\x03 \x01(\bR\bisLookup\"9\n" +
 	"\x16RecordOperationCommand\x12\x1f\n" +
 	"\asubject\x18\x01 \x01(\tB\x05\xb0\xbb\x18\x80\x02R\asubject\"\x15\n" +
-	"\x13ForceRewriteCommand\"\xee'\n" +
+	"\x13ForceRewriteCommand\"\xbc(\n" +
 	"\x10UserDataResponse\x12L\n" +
 	"\x0fregister_device\x18\x01 \x01(\v2!.kvraft.v1.RegisterDeviceResponseH\x00R\x0eregisterDevice\x12F\n" +
 	"\rremove_device\x18\x02 \x01(\v2\x1f.kvraft.v1.RemoveDeviceResponseH\x00R\fremoveDevice\x12C\n" +
@@ -3322,7 +3448,8 @@ const file_kvraft_v1_user_data_proto_rawDesc = "" +
 	"\x0edelete_contact\x18\f \x01(\v2 .kvraft.v1.DeleteContactResponseH\x00R\rdeleteContact\x12=\n" +
 	"\n" +
 	"block_user\x18\r \x01(\v2\x1c.kvraft.v1.BlockUserResponseH\x00R\tblockUser\x12C\n" +
-	"\funblock_user\x18\x0e \x01(\v2\x1e.kvraft.v1.UnblockUserResponseH\x00R\vunblockUser\x12C\n" +
+	"\funblock_user\x18\x0e \x01(\v2\x1e.kvraft.v1.UnblockUserResponseH\x00R\vunblockUser\x12L\n" +
+	"\x0fchange_contacts\x18\x13 \x01(\v2!.kvraft.v1.UploadContactsResponseH\x00R\x0echangeContacts\x12C\n" +
 	"\fcreate_group\x18\x14 \x01(\v2\x1e.kvraft.v1.CreateGroupResponseH\x00R\vcreateGroup\x12C\n" +
 	"\fupdate_group\x18\x15 \x01(\v2\x1e.kvraft.v1.UpdateGroupResponseH\x00R\vupdateGroup\x12C\n" +
 	"\fdelete_group\x18\x16 \x01(\v2\x1e.kvraft.v1.DeleteGroupResponseH\x00R\vdeleteGroup\x12P\n" +
@@ -3404,283 +3531,291 @@ func file_kvraft_v1_user_data_proto_rawDescGZIP() []byte {
 	return file_kvraft_v1_user_data_proto_rawDescData
 }
 
-var file_kvraft_v1_user_data_proto_msgTypes = make([]protoimpl.MessageInfo, 15)
+var file_kvraft_v1_user_data_proto_msgTypes = make([]protoimpl.MessageInfo, 16)
 var file_kvraft_v1_user_data_proto_goTypes = []any{
 	(*UserDataCommand)(nil),                    // 0: kvraft.v1.UserDataCommand
 	(*ConnectDeviceCommand)(nil),               // 1: kvraft.v1.ConnectDeviceCommand
 	(*SetReachabilityCommand)(nil),             // 2: kvraft.v1.SetReachabilityCommand
 	(*RenewGatewayLeaseCommand)(nil),           // 3: kvraft.v1.RenewGatewayLeaseCommand
 	(*FailDeliveryCommand)(nil),                // 4: kvraft.v1.FailDeliveryCommand
-	(*RecordExportCommand)(nil),                // 5: kvraft.v1.RecordExportCommand
-	(*RecordOperationCommand)(nil),             // 6: kvraft.v1.RecordOperationCommand
-	(*ForceRewriteCommand)(nil),                // 7: kvraft.v1.ForceRewriteCommand
-	(*UserDataResponse)(nil),                   // 8: kvraft.v1.UserDataResponse
-	(*ConnectDeviceResult)(nil),                // 9: kvraft.v1.ConnectDeviceResult
-	(*SetReachabilityResponse)(nil),            // 10: kvraft.v1.SetReachabilityResponse
-	(*RenewGatewayLeaseResponse)(nil),          // 11: kvraft.v1.RenewGatewayLeaseResponse
-	(*FailDeliveryResponse)(nil),               // 12: kvraft.v1.FailDeliveryResponse
-	(*RecordExportResponse)(nil),               // 13: kvraft.v1.RecordExportResponse
-	(*RecordOperationResponse)(nil),            // 14: kvraft.v1.RecordOperationResponse
-	(*RegisterDeviceRequest)(nil),              // 15: kvraft.v1.RegisterDeviceRequest
-	(*RemoveDeviceRequest)(nil),                // 16: kvraft.v1.RemoveDeviceRequest
-	(*OpenSessionRequest)(nil),                 // 17: kvraft.v1.OpenSessionRequest
-	(*CloseSessionRequest)(nil),                // 18: kvraft.v1.CloseSessionRequest
-	(*RevokeSessionsRequest)(nil),              // 19: kvraft.v1.RevokeSessionsRequest
-	(*UploadPrekeysRequest)(nil),               // 20: kvraft.v1.UploadPrekeysRequest
-	(*TakePrekeysRequest)(nil),                 // 21: kvraft.v1.TakePrekeysRequest
-	(*UpdateContactRequest)(nil),               // 22: kvraft.v1.UpdateContactRequest
-	(*BatchUpdateContactsRequest)(nil),         // 23: kvraft.v1.BatchUpdateContactsRequest
-	(*DeleteContactRequest)(nil),               // 24: kvraft.v1.DeleteContactRequest
-	(*BlockUserRequest)(nil),                   // 25: kvraft.v1.BlockUserRequest
-	(*UnblockUserRequest)(nil),                 // 26: kvraft.v1.UnblockUserRequest
-	(*CreateGroupRequest)(nil),                 // 27: kvraft.v1.CreateGroupRequest
-	(*UpdateGroupRequest)(nil),                 // 28: kvraft.v1.UpdateGroupRequest
-	(*DeleteGroupRequest)(nil),                 // 29: kvraft.v1.DeleteGroupRequest
-	(*AddGroupMembersRequest)(nil),             // 30: kvraft.v1.AddGroupMembersRequest
-	(*RemoveGroupMembersRequest)(nil),          // 31: kvraft.v1.RemoveGroupMembersRequest
-	(*SetGroupMemberRoleRequest)(nil),          // 32: kvraft.v1.SetGroupMemberRoleRequest
-	(*SendMessageRequest)(nil),                 // 33: kvraft.v1.SendMessageRequest
-	(*AcknowledgeMessagesRequest)(nil),         // 34: kvraft.v1.AcknowledgeMessagesRequest
-	(*PurgeQueueRequest)(nil),                  // 35: kvraft.v1.PurgeQueueRequest
-	(*RedriveDeadLettersRequest)(nil),          // 36: kvraft.v1.RedriveDeadLettersRequest
-	(*DeleteDeadLettersRequest)(nil),           // 37: kvraft.v1.DeleteDeadLettersRequest
-	(*EraseUserRequest)(nil),                   // 38: kvraft.v1.EraseUserRequest
-	(*SuspendUserRequest)(nil),                 // 39: kvraft.v1.SuspendUserRequest
-	(*UpdateQuotasRequest)(nil),                // 40: kvraft.v1.UpdateQuotasRequest
-	(*UpdateLifetimePolicyRequest)(nil),        // 41: kvraft.v1.UpdateLifetimePolicyRequest
-	(*UpdateRoleRequest)(nil),                  // 42: kvraft.v1.UpdateRoleRequest
-	(*DeleteRoleRequest)(nil),                  // 43: kvraft.v1.DeleteRoleRequest
-	(*UpdatePrincipalRequest)(nil),             // 44: kvraft.v1.UpdatePrincipalRequest
-	(*DeletePrincipalRequest)(nil),             // 45: kvraft.v1.DeletePrincipalRequest
-	(*CreateTokenRequest)(nil),                 // 46: kvraft.v1.CreateTokenRequest
-	(*DeleteTokenRequest)(nil),                 // 47: kvraft.v1.DeleteTokenRequest
-	(*EnableAuthRequest)(nil),                  // 48: kvraft.v1.EnableAuthRequest
-	(*DisableAuthRequest)(nil),                 // 49: kvraft.v1.DisableAuthRequest
-	(*UpdateIssuerRequest)(nil),                // 50: kvraft.v1.UpdateIssuerRequest
-	(*DeleteIssuerRequest)(nil),                // 51: kvraft.v1.DeleteIssuerRequest
-	(*UpdateUserSettingsRequest)(nil),          // 52: kvraft.v1.UpdateUserSettingsRequest
-	(*EditMessageRequest)(nil),                 // 53: kvraft.v1.EditMessageRequest
-	(*DeleteMessageRequest)(nil),               // 54: kvraft.v1.DeleteMessageRequest
-	(*MarkReadRequest)(nil),                    // 55: kvraft.v1.MarkReadRequest
-	(*SetPushTokenRequest)(nil),                // 56: kvraft.v1.SetPushTokenRequest
-	(*DeletePushTokenRequest)(nil),             // 57: kvraft.v1.DeletePushTokenRequest
-	(*LeasePushEntriesRequest)(nil),            // 58: kvraft.v1.LeasePushEntriesRequest
-	(*AcknowledgePushEntriesRequest)(nil),      // 59: kvraft.v1.AcknowledgePushEntriesRequest
-	(*UpdateConversationSettingsRequest)(nil),  // 60: kvraft.v1.UpdateConversationSettingsRequest
-	(*ClearConversationRequest)(nil),           // 61: kvraft.v1.ClearConversationRequest
-	(*SetReactionRequest)(nil),                 // 62: kvraft.v1.SetReactionRequest
-	(*ImportHistoryRequest)(nil),               // 63: kvraft.v1.ImportHistoryRequest
-	(*ImportGroupRequest)(nil),                 // 64: kvraft.v1.ImportGroupRequest
-	(*DeleteMediaRequest)(nil),                 // 65: kvraft.v1.DeleteMediaRequest
-	(*ReserveMediaCommand)(nil),                // 66: kvraft.v1.ReserveMediaCommand
-	(*UpdateUploadCommand)(nil),                // 67: kvraft.v1.UpdateUploadCommand
-	(*BindMediaStoreCommand)(nil),              // 68: kvraft.v1.BindMediaStoreCommand
-	(*ForgetMediaCommand)(nil),                 // 69: kvraft.v1.ForgetMediaCommand
-	(*UpdateSubscriptionCommand)(nil),          // 70: kvraft.v1.UpdateSubscriptionCommand
-	(*DeleteSubscriptionCommand)(nil),          // 71: kvraft.v1.DeleteSubscriptionCommand
-	(*LeaseChangesCommand)(nil),                // 72: kvraft.v1.LeaseChangesCommand
-	(*AcknowledgeChangesRequest)(nil),          // 73: kvraft.v1.AcknowledgeChangesRequest
-	(*RegisterDeviceResponse)(nil),             // 74: kvraft.v1.RegisterDeviceResponse
-	(*RemoveDeviceResponse)(nil),               // 75: kvraft.v1.RemoveDeviceResponse
-	(*OpenSessionResponse)(nil),                // 76: kvraft.v1.OpenSessionResponse
-	(*CloseSessionResponse)(nil),               // 77: kvraft.v1.CloseSessionResponse
-	(*RevokeSessionsResponse)(nil),             // 78: kvraft.v1.RevokeSessionsResponse
-	(*UploadPrekeysResponse)(nil),              // 79: kvraft.v1.UploadPrekeysResponse
-	(*TakePrekeysResponse)(nil),                // 80: kvraft.v1.TakePrekeysResponse
-	(*UpdateContactResponse)(nil),              // 81: kvraft.v1.UpdateContactResponse
-	(*BatchUpdateContactsResponse)(nil),        // 82: kvraft.v1.BatchUpdateContactsResponse
-	(*DeleteContactResponse)(nil),              // 83: kvraft.v1.DeleteContactResponse
-	(*BlockUserResponse)(nil),                  // 84: kvraft.v1.BlockUserResponse
-	(*UnblockUserResponse)(nil),                // 85: kvraft.v1.UnblockUserResponse
-	(*CreateGroupResponse)(nil),                // 86: kvraft.v1.CreateGroupResponse
-	(*UpdateGroupResponse)(nil),                // 87: kvraft.v1.UpdateGroupResponse
-	(*DeleteGroupResponse)(nil),                // 88: kvraft.v1.DeleteGroupResponse
-	(*AddGroupMembersResponse)(nil),            // 89: kvraft.v1.AddGroupMembersResponse
-	(*RemoveGroupMembersResponse)(nil),         // 90: kvraft.v1.RemoveGroupMembersResponse
-	(*SetGroupMemberRoleResponse)(nil),         // 91: kvraft.v1.SetGroupMemberRoleResponse
-	(*SendMessageResponse)(nil),                // 92: kvraft.v1.SendMessageResponse
-	(*AcknowledgeMessagesResponse)(nil),        // 93: kvraft.v1.AcknowledgeMessagesResponse
-	(*PurgeQueueResponse)(nil),                 // 94: kvraft.v1.PurgeQueueResponse
-	(*RedriveDeadLettersResponse)(nil),         // 95: kvraft.v1.RedriveDeadLettersResponse
-	(*DeleteDeadLettersResponse)(nil),          // 96: kvraft.v1.DeleteDeadLettersResponse
-	(*EraseUserResponse)(nil),                  // 97: kvraft.v1.EraseUserResponse
-	(*SuspendUserResponse)(nil),                // 98: kvraft.v1.SuspendUserResponse
-	(*UpdateQuotasResponse)(nil),               // 99: kvraft.v1.UpdateQuotasResponse
-	(*UpdateLifetimePolicyResponse)(nil),       // 100: kvraft.v1.UpdateLifetimePolicyResponse
-	(*ForceRewriteResponse)(nil),               // 101: kvraft.v1.ForceRewriteResponse
-	(*UpdateRoleResponse)(nil),                 // 102: kvraft.v1.UpdateRoleResponse
-	(*DeleteRoleResponse)(nil),                 // 103: kvraft.v1.DeleteRoleResponse
-	(*UpdatePrincipalResponse)(nil),            // 104: kvraft.v1.UpdatePrincipalResponse
-	(*DeletePrincipalResponse)(nil),            // 105: kvraft.v1.DeletePrincipalResponse
-	(*CreateTokenResponse)(nil),                // 106: kvraft.v1.CreateTokenResponse
-	(*DeleteTokenResponse)(nil),                // 107: kvraft.v1.DeleteTokenResponse
-	(*EnableAuthResponse)(nil),                 // 108: kvraft.v1.EnableAuthResponse
-	(*DisableAuthResponse)(nil),                // 109: kvraft.v1.DisableAuthResponse
-	(*UpdateIssuerResponse)(nil),               // 110: kvraft.v1.UpdateIssuerResponse
-	(*DeleteIssuerResponse)(nil),               // 111: kvraft.v1.DeleteIssuerResponse
-	(*UpdateUserSettingsResponse)(nil),         // 112: kvraft.v1.UpdateUserSettingsResponse
-	(*EditMessageResponse)(nil),                // 113: kvraft.v1.EditMessageResponse
-	(*DeleteMessageResponse)(nil),              // 114: kvraft.v1.DeleteMessageResponse
-	(*MarkReadResponse)(nil),                   // 115: kvraft.v1.MarkReadResponse
-	(*SetPushTokenResponse)(nil),               // 116: kvraft.v1.SetPushTokenResponse
-	(*DeletePushTokenResponse)(nil),            // 117: kvraft.v1.DeletePushTokenResponse
-	(*LeasePushEntriesResponse)(nil),           // 118: kvraft.v1.LeasePushEntriesResponse
-	(*AcknowledgePushEntriesResponse)(nil),     // 119: kvraft.v1.AcknowledgePushEntriesResponse
-	(*UpdateConversationSettingsResponse)(nil), // 120: kvraft.v1.UpdateConversationSettingsResponse
-	(*ClearConversationResponse)(nil),          // 121: kvraft.v1.ClearConversationResponse
-	(*SetReactionResponse)(nil),                // 122: kvraft.v1.SetReactionResponse
-	(*ImportHistoryResponse)(nil),              // 123: kvraft.v1.ImportHistoryResponse
-	(*ImportGroupResponse)(nil),                // 124: kvraft.v1.ImportGroupResponse
-	(*DeleteMediaResponse)(nil),                // 125: kvraft.v1.DeleteMediaResponse
-	(*ReserveMediaResponse)(nil),               // 126: kvraft.v1.ReserveMediaResponse
-	(*UpdateUploadResponse)(nil),               // 127: kvraft.v1.UpdateUploadResponse
-	(*BindMediaStoreResponse)(nil),             // 128: kvraft.v1.BindMediaStoreResponse
-	(*ForgetMediaResponse)(nil),                // 129: kvraft.v1.ForgetMediaResponse
-	(*UpdateSubscriptionResult)(nil),           // 130: kvraft.v1.UpdateSubscriptionResult
-	(*DeleteSubscriptionResult)(nil),           // 131: kvraft.v1.DeleteSubscriptionResult
-	(*LeaseChangesResult)(nil),                 // 132: kvraft.v1.LeaseChangesResult
-	(*AcknowledgeChangesResponse)(nil),         // 133: kvraft.v1.AcknowledgeChangesResponse
-	(*Session)(nil),                            // 134: kvraft.v1.Session
+	(*ChangeContactsCommand)(nil),              // 5: kvraft.v1.ChangeContactsCommand
+	(*RecordExportCommand)(nil),                // 6: kvraft.v1.RecordExportCommand
+	(*RecordOperationCommand)(nil),             // 7: kvraft.v1.RecordOperationCommand
+	(*ForceRewriteCommand)(nil),                // 8: kvraft.v1.ForceRewriteCommand
+	(*UserDataResponse)(nil),                   // 9: kvraft.v1.UserDataResponse
+	(*ConnectDeviceResult)(nil),                // 10: kvraft.v1.ConnectDeviceResult
+	(*SetReachabilityResponse)(nil),            // 11: kvraft.v1.SetReachabilityResponse
+	(*RenewGatewayLeaseResponse)(nil),          // 12: kvraft.v1.RenewGatewayLeaseResponse
+	(*FailDeliveryResponse)(nil),               // 13: kvraft.v1.FailDeliveryResponse
+	(*RecordExportResponse)(nil),               // 14: kvraft.v1.RecordExportResponse
+	(*RecordOperationResponse)(nil),            // 15: kvraft.v1.RecordOperationResponse
+	(*RegisterDeviceRequest)(nil),              // 16: kvraft.v1.RegisterDeviceRequest
+	(*RemoveDeviceRequest)(nil),                // 17: kvraft.v1.RemoveDeviceRequest
+	(*OpenSessionRequest)(nil),                 // 18: kvraft.v1.OpenSessionRequest
+	(*CloseSessionRequest)(nil),                // 19: kvraft.v1.CloseSessionRequest
+	(*RevokeSessionsRequest)(nil),              // 20: kvraft.v1.RevokeSessionsRequest
+	(*UploadPrekeysRequest)(nil),               // 21: kvraft.v1.UploadPrekeysRequest
+	(*TakePrekeysRequest)(nil),                 // 22: kvraft.v1.TakePrekeysRequest
+	(*UpdateContactRequest)(nil),               // 23: kvraft.v1.UpdateContactRequest
+	(*BatchUpdateContactsRequest)(nil),         // 24: kvraft.v1.BatchUpdateContactsRequest
+	(*DeleteContactRequest)(nil),               // 25: kvraft.v1.DeleteContactRequest
+	(*BlockUserRequest)(nil),                   // 26: kvraft.v1.BlockUserRequest
+	(*UnblockUserRequest)(nil),                 // 27: kvraft.v1.UnblockUserRequest
+	(*CreateGroupRequest)(nil),                 // 28: kvraft.v1.CreateGroupRequest
+	(*UpdateGroupRequest)(nil),                 // 29: kvraft.v1.UpdateGroupRequest
+	(*DeleteGroupRequest)(nil),                 // 30: kvraft.v1.DeleteGroupRequest
+	(*AddGroupMembersRequest)(nil),             // 31: kvraft.v1.AddGroupMembersRequest
+	(*RemoveGroupMembersRequest)(nil),          // 32: kvraft.v1.RemoveGroupMembersRequest
+	(*SetGroupMemberRoleRequest)(nil),          // 33: kvraft.v1.SetGroupMemberRoleRequest
+	(*SendMessageRequest)(nil),                 // 34: kvraft.v1.SendMessageRequest
+	(*AcknowledgeMessagesRequest)(nil),         // 35: kvraft.v1.AcknowledgeMessagesRequest
+	(*PurgeQueueRequest)(nil),                  // 36: kvraft.v1.PurgeQueueRequest
+	(*RedriveDeadLettersRequest)(nil),          // 37: kvraft.v1.RedriveDeadLettersRequest
+	(*DeleteDeadLettersRequest)(nil),           // 38: kvraft.v1.DeleteDeadLettersRequest
+	(*EraseUserRequest)(nil),                   // 39: kvraft.v1.EraseUserRequest
+	(*SuspendUserRequest)(nil),                 // 40: kvraft.v1.SuspendUserRequest
+	(*UpdateQuotasRequest)(nil),                // 41: kvraft.v1.UpdateQuotasRequest
+	(*UpdateLifetimePolicyRequest)(nil),        // 42: kvraft.v1.UpdateLifetimePolicyRequest
+	(*UpdateRoleRequest)(nil),                  // 43: kvraft.v1.UpdateRoleRequest
+	(*DeleteRoleRequest)(nil),                  // 44: kvraft.v1.DeleteRoleRequest
+	(*UpdatePrincipalRequest)(nil),             // 45: kvraft.v1.UpdatePrincipalRequest
+	(*DeletePrincipalRequest)(nil),             // 46: kvraft.v1.DeletePrincipalRequest
+	(*CreateTokenRequest)(nil),                 // 47: kvraft.v1.CreateTokenRequest
+	(*DeleteTokenRequest)(nil),                 // 48: kvraft.v1.DeleteTokenRequest
+	(*EnableAuthRequest)(nil),                  // 49: kvraft.v1.EnableAuthRequest
+	(*DisableAuthRequest)(nil),                 // 50: kvraft.v1.DisableAuthRequest
+	(*UpdateIssuerRequest)(nil),                // 51: kvraft.v1.UpdateIssuerRequest
+	(*DeleteIssuerRequest)(nil),                // 52: kvraft.v1.DeleteIssuerRequest
+	(*UpdateUserSettingsRequest)(nil),          // 53: kvraft.v1.UpdateUserSettingsRequest
+	(*EditMessageRequest)(nil),                 // 54: kvraft.v1.EditMessageRequest
+	(*DeleteMessageRequest)(nil),               // 55: kvraft.v1.DeleteMessageRequest
+	(*MarkReadRequest)(nil),                    // 56: kvraft.v1.MarkReadRequest
+	(*SetPushTokenRequest)(nil),                // 57: kvraft.v1.SetPushTokenRequest
+	(*DeletePushTokenRequest)(nil),             // 58: kvraft.v1.DeletePushTokenRequest
+	(*LeasePushEntriesRequest)(nil),            // 59: kvraft.v1.LeasePushEntriesRequest
+	(*AcknowledgePushEntriesRequest)(nil),      // 60: kvraft.v1.AcknowledgePushEntriesRequest
+	(*UpdateConversationSettingsRequest)(nil),  // 61: kvraft.v1.UpdateConversationSettingsRequest
+	(*ClearConversationRequest)(nil),           // 62: kvraft.v1.ClearConversationRequest
+	(*SetReactionRequest)(nil),                 // 63: kvraft.v1.SetReactionRequest
+	(*ImportHistoryRequest)(nil),               // 64: kvraft.v1.ImportHistoryRequest
+	(*ImportGroupRequest)(nil),                 // 65: kvraft.v1.ImportGroupRequest
+	(*DeleteMediaRequest)(nil),                 // 66: kvraft.v1.DeleteMediaRequest
+	(*ReserveMediaCommand)(nil),                // 67: kvraft.v1.ReserveMediaCommand
+	(*UpdateUploadCommand)(nil),                // 68: kvraft.v1.UpdateUploadCommand
+	(*BindMediaStoreCommand)(nil),              // 69: kvraft.v1.BindMediaStoreCommand
+	(*ForgetMediaCommand)(nil),                 // 70: kvraft.v1.ForgetMediaCommand
+	(*UpdateSubscriptionCommand)(nil),          // 71: kvraft.v1.UpdateSubscriptionCommand
+	(*DeleteSubscriptionCommand)(nil),          // 72: kvraft.v1.DeleteSubscriptionCommand
+	(*LeaseChangesCommand)(nil),                // 73: kvraft.v1.LeaseChangesCommand
+	(*AcknowledgeChangesRequest)(nil),          // 74: kvraft.v1.AcknowledgeChangesRequest
+	(*ContactUpdate)(nil),                      // 75: kvraft.v1.ContactUpdate
+	(*RequestId)(nil),                          // 76: kvraft.v1.RequestId
+	(*RegisterDeviceResponse)(nil),             // 77: kvraft.v1.RegisterDeviceResponse
+	(*RemoveDeviceResponse)(nil),               // 78: kvraft.v1.RemoveDeviceResponse
+	(*OpenSessionResponse)(nil),                // 79: kvraft.v1.OpenSessionResponse
+	(*CloseSessionResponse)(nil),               // 80: kvraft.v1.CloseSessionResponse
+	(*RevokeSessionsResponse)(nil),             // 81: kvraft.v1.RevokeSessionsResponse
+	(*UploadPrekeysResponse)(nil),              // 82: kvraft.v1.UploadPrekeysResponse
+	(*TakePrekeysResponse)(nil),                // 83: kvraft.v1.TakePrekeysResponse
+	(*UpdateContactResponse)(nil),              // 84: kvraft.v1.UpdateContactResponse
+	(*BatchUpdateContactsResponse)(nil),        // 85: kvraft.v1.BatchUpdateContactsResponse
+	(*DeleteContactResponse)(nil),              // 86: kvraft.v1.DeleteContactResponse
+	(*BlockUserResponse)(nil),                  // 87: kvraft.v1.BlockUserResponse
+	(*UnblockUserResponse)(nil),                // 88: kvraft.v1.UnblockUserResponse
+	(*UploadContactsResponse)(nil),             // 89: kvraft.v1.UploadContactsResponse
+	(*CreateGroupResponse)(nil),                // 90: kvraft.v1.CreateGroupResponse
+	(*UpdateGroupResponse)(nil),                // 91: kvraft.v1.UpdateGroupResponse
+	(*DeleteGroupResponse)(nil),                // 92: kvraft.v1.DeleteGroupResponse
+	(*AddGroupMembersResponse)(nil),            // 93: kvraft.v1.AddGroupMembersResponse
+	(*RemoveGroupMembersResponse)(nil),         // 94: kvraft.v1.RemoveGroupMembersResponse
+	(*SetGroupMemberRoleResponse)(nil),         // 95: kvraft.v1.SetGroupMemberRoleResponse
+	(*SendMessageResponse)(nil),                // 96: kvraft.v1.SendMessageResponse
+	(*AcknowledgeMessagesResponse)(nil),        // 97: kvraft.v1.AcknowledgeMessagesResponse
+	(*PurgeQueueResponse)(nil),                 // 98: kvraft.v1.PurgeQueueResponse
+	(*RedriveDeadLettersResponse)(nil),         // 99: kvraft.v1.RedriveDeadLettersResponse
+	(*DeleteDeadLettersResponse)(nil),          // 100: kvraft.v1.DeleteDeadLettersResponse
+	(*EraseUserResponse)(nil),                  // 101: kvraft.v1.EraseUserResponse
+	(*SuspendUserResponse)(nil),                // 102: kvraft.v1.SuspendUserResponse
+	(*UpdateQuotasResponse)(nil),               // 103: kvraft.v1.UpdateQuotasResponse
+	(*UpdateLifetimePolicyResponse)(nil),       // 104: kvraft.v1.UpdateLifetimePolicyResponse
+	(*ForceRewriteResponse)(nil),               // 105: kvraft.v1.ForceRewriteResponse
+	(*UpdateRoleResponse)(nil),                 // 106: kvraft.v1.UpdateRoleResponse
+	(*DeleteRoleResponse)(nil),                 // 107: kvraft.v1.DeleteRoleResponse
+	(*UpdatePrincipalResponse)(nil),            // 108: kvraft.v1.UpdatePrincipalResponse
+	(*DeletePrincipalResponse)(nil),            // 109: kvraft.v1.DeletePrincipalResponse
+	(*CreateTokenResponse)(nil),                // 110: kvraft.v1.CreateTokenResponse
+	(*DeleteTokenResponse)(nil),                // 111: kvraft.v1.DeleteTokenResponse
+	(*EnableAuthResponse)(nil),                 // 112: kvraft.v1.EnableAuthResponse
+	(*DisableAuthResponse)(nil),                // 113: kvraft.v1.DisableAuthResponse
+	(*UpdateIssuerResponse)(nil),               // 114: kvraft.v1.UpdateIssuerResponse
+	(*DeleteIssuerResponse)(nil),               // 115: kvraft.v1.DeleteIssuerResponse
+	(*UpdateUserSettingsResponse)(nil),         // 116: kvraft.v1.UpdateUserSettingsResponse
+	(*EditMessageResponse)(nil),                // 117: kvraft.v1.EditMessageResponse
+	(*DeleteMessageResponse)(nil),              // 118: kvraft.v1.DeleteMessageResponse
+	(*MarkReadResponse)(nil),                   // 119: kvraft.v1.MarkReadResponse
+	(*SetPushTokenResponse)(nil),               // 120: kvraft.v1.SetPushTokenResponse
+	(*DeletePushTokenResponse)(nil),            // 121: kvraft.v1.DeletePushTokenResponse
+	(*LeasePushEntriesResponse)(nil),           // 122: kvraft.v1.LeasePushEntriesResponse
+	(*AcknowledgePushEntriesResponse)(nil),     // 123: kvraft.v1.AcknowledgePushEntriesResponse
+	(*UpdateConversationSettingsResponse)(nil), // 124: kvraft.v1.UpdateConversationSettingsResponse
+	(*ClearConversationResponse)(nil),          // 125: kvraft.v1.ClearConversationResponse
+	(*SetReactionResponse)(nil),                // 126: kvraft.v1.SetReactionResponse
+	(*ImportHistoryResponse)(nil),              // 127: kvraft.v1.ImportHistoryResponse
+	(*ImportGroupResponse)(nil),                // 128: kvraft.v1.ImportGroupResponse
+	(*DeleteMediaResponse)(nil),                // 129: kvraft.v1.DeleteMediaResponse
+	(*ReserveMediaResponse)(nil),               // 130: kvraft.v1.ReserveMediaResponse
+	(*UpdateUploadResponse)(nil),               // 131: kvraft.v1.UpdateUploadResponse
+	(*BindMediaStoreResponse)(nil),             // 132: kvraft.v1.BindMediaStoreResponse
+	(*ForgetMediaResponse)(nil),                // 133: kvraft.v1.ForgetMediaResponse
+	(*UpdateSubscriptionResult)(nil),           // 134: kvraft.v1.UpdateSubscriptionResult
+	(*DeleteSubscriptionResult)(nil),           // 135: kvraft.v1.DeleteSubscriptionResult
+	(*LeaseChangesResult)(nil),                 // 136: kvraft.v1.LeaseChangesResult
+	(*AcknowledgeChangesResponse)(nil),         // 137: kvraft.v1.AcknowledgeChangesResponse
+	(*Session)(nil),                            // 138: kvraft.v1.Session
 }
 var file_kvraft_v1_user_data_proto_depIdxs = []int32{
-	15,  // 0: kvraft.v1.UserDataCommand.register_device:type_name -> kvraft.v1.RegisterDeviceRequest
-	16,  // 1: kvraft.v1.UserDataCommand.remove_device:type_name -> kvraft.v1.RemoveDeviceRequest
-	17,  // 2: kvraft.v1.UserDataCommand.open_session:type_name -> kvraft.v1.OpenSessionRequest
-	18,  // 3: kvraft.v1.UserDataCommand.close_session:type_name -> kvraft.v1.CloseSessionRequest
-	19,  // 4: kvraft.v1.UserDataCommand.revoke_sessions:type_name -> kvraft.v1.RevokeSessionsRequest
-	20,  // 5: kvraft.v1.UserDataCommand.upload_prekeys:type_name -> kvraft.v1.UploadPrekeysRequest
-	21,  // 6: kvraft.v1.UserDataCommand.take_prekeys:type_name -> kvraft.v1.TakePrekeysRequest
+	16,  // 0: kvraft.v1.UserDataCommand.register_device:type_name -> kvraft.v1.RegisterDeviceRequest
+	17,  // 1: kvraft.v1.UserDataCommand.remove_device:type_name -> kvraft.v1.RemoveDeviceRequest
+	18,  // 2: kvraft.v1.UserDataCommand.open_session:type_name -> kvraft.v1.OpenSessionRequest
+	19,  // 3: kvraft.v1.UserDataCommand.close_session:type_name -> kvraft.v1.CloseSessionRequest
+	20,  // 4: kvraft.v1.UserDataCommand.revoke_sessions:type_name -> kvraft.v1.RevokeSessionsRequest
+	21,  // 5: kvraft.v1.UserDataCommand.upload_prekeys:type_name -> kvraft.v1.UploadPrekeysRequest
+	22,  // 6: kvraft.v1.UserDataCommand.take_prekeys:type_name -> kvraft.v1.TakePrekeysRequest
 	1,   // 7: kvraft.v1.UserDataCommand.connect_device:type_name -> kvraft.v1.ConnectDeviceCommand
 	3,   // 8: kvraft.v1.UserDataCommand.renew_gateway_lease:type_name -> kvraft.v1.RenewGatewayLeaseCommand
 	2,   // 9: kvraft.v1.UserDataCommand.set_reachability:type_name -> kvraft.v1.SetReachabilityCommand
-	22,  // 10: kvraft.v1.UserDataCommand.update_contact:type_name -> kvraft.v1.UpdateContactRequest
-	23,  // 11: kvraft.v1.UserDataCommand.batch_update_contacts:type_name -> kvraft.v1.BatchUpdateContactsRequest
-	24,  // 12: kvraft.v1.UserDataCommand.delete_contact:type_name -> kvraft.v1.DeleteContactRequest
-	25,  // 13: kvraft.v1.UserDataCommand.block_user:type_name -> kvraft.v1.BlockUserRequest
-	26,  // 14: kvraft.v1.UserDataCommand.unblock_user:type_name -> kvraft.v1.UnblockUserRequest
-	27,  // 15: kvraft.v1.UserDataCommand.create_group:type_name -> kvraft.v1.CreateGroupRequest
-	28,  // 16: kvraft.v1.UserDataCommand.update_group:type_name -> kvraft.v1.UpdateGroupRequest
-	29,  // 17: kvraft.v1.UserDataCommand.delete_group:type_name -> kvraft.v1.DeleteGroupRequest
-	30,  // 18: kvraft.v1.UserDataCommand.add_group_members:type_name -> kvraft.v1.AddGroupMembersRequest
-	31,  // 19: kvraft.v1.UserDataCommand.remove_group_members:type_name -> kvraft.v1.RemoveGroupMembersRequest
-	32,  // 20: kvraft.v1.UserDataCommand.set_group_member_role:type_name -> kvraft.v1.SetGroupMemberRoleRequest
-	33,  // 21: kvraft.v1.UserDataCommand.send_message:type_name -> kvraft.v1.SendMessageRequest
-	34,  // 22: kvraft.v1.UserDataCommand.acknowledge_messages:type_name -> kvraft.v1.AcknowledgeMessagesRequest
-	35,  // 23: kvraft.v1.UserDataCommand.purge_queue:type_name -> kvraft.v1.PurgeQueueRequest
-	36,  // 24: kvraft.v1.UserDataCommand.redrive_dead_letters:type_name -> kvraft.v1.RedriveDeadLettersRequest
-	37,  // 25: kvraft.v1.UserDataCommand.delete_dead_letters:type_name -> kvraft.v1.DeleteDeadLettersRequest
-	4,   // 26: kvraft.v1.UserDataCommand.fail_delivery:type_name -> kvraft.v1.FailDeliveryCommand
-	38,  // 27: kvraft.v1.UserDataCommand.erase_user:type_name -> kvraft.v1.EraseUserRequest
-	5,   // 28: kvraft.v1.UserDataCommand.record_export:type_name -> kvraft.v1.RecordExportCommand
-	6,   // 29: kvraft.v1.UserDataCommand.record_operation:type_name -> kvraft.v1.RecordOperationCommand
-	39,  // 30: kvraft.v1.UserDataCommand.suspend_user:type_name -> kvraft.v1.SuspendUserRequest
-	40,  // 31: kvraft.v1.UserDataCommand.update_quotas:type_name -> kvraft.v1.UpdateQuotasRequest
-	41,  // 32: kvraft.v1.UserDataCommand.update_lifetime_policy:type_name -> kvraft.v1.UpdateLifetimePolicyRequest
-	7,   // 33: kvraft.v1.UserDataCommand.force_rewrite:type_name -> kvraft.v1.ForceRewriteCommand
-	42,  // 34: kvraft.v1.UserDataCommand.update_role:type_name -> kvraft.v1.UpdateRoleRequest
-	43,  // 35: kvraft.v1.UserDataCommand.delete_role:type_name -> kvraft.v1.DeleteRoleRequest
-	44,  // 36: kvraft.v1.UserDataCommand.update_principal:type_name -> kvraft.v1.UpdatePrincipalRequest
-	45,  // 37: kvraft.v1.UserDataCommand.delete_principal:type_name -> kvraft.v1.DeletePrincipalRequest
-	46,  // 38: kvraft.v1.UserDataCommand.create_token:type_name -> kvraft.v1.CreateTokenRequest
-	47,  // 39: kvraft.v1.UserDataCommand.delete_token:type_name -> kvraft.v1.DeleteTokenRequest
-	48,  // 40: kvraft.v1.UserDataCommand.enable_auth:type_name -> kvraft.v1.EnableAuthRequest
-	49,  // 41: kvraft.v1.UserDataCommand.disable_auth:type_name -> kvraft.v1.DisableAuthRequest
-	50,  // 42: kvraft.v1.UserDataCommand.update_issuer:type_name -> kvraft.v1.UpdateIssuerRequest
-	51,  // 43: kvraft.v1.UserDataCommand.delete_issuer:type_name -> kvraft.v1.DeleteIssuerRequest
-	52,  // 44: kvraft.v1.UserDataCommand.update_user_settings:type_name -> kvraft.v1.UpdateUserSettingsRequest
-	53,  // 45: kvraft.v1.UserDataCommand.edit_message:type_name -> kvraft.v1.EditMessageRequest
-	54,  // 46: kvraft.v1.UserDataCommand.delete_message:type_name -> kvraft.v1.DeleteMessageRequest
-	55,  // 47: kvraft.v1.UserDataCommand.mark_read:type_name -> kvraft.v1.MarkReadRequest
-	56,  // 48: kvraft.v1.UserDataCommand.set_push_token:type_name -> kvraft.v1.SetPushTokenRequest
-	57,  // 49: kvraft.v1.UserDataCommand.delete_push_token:type_name -> kvraft.v1.DeletePushTokenRequest
-	58,  // 50: kvraft.v1.UserDataCommand.lease_push_entries:type_name -> kvraft.v1.LeasePushEntriesRequest
-	59,  // 51: kvraft.v1.UserDataCommand.acknowledge_push_entries:type_name -> kvraft.v1.AcknowledgePushEntriesRequest
-	60,  // 52: kvraft.v1.UserDataCommand.update_conversation_settings:type_name -> kvraft.v1.UpdateConversationSettingsRequest
-	61,  // 53: kvraft.v1.UserDataCommand.clear_conversation:type_name -> kvraft.v1.ClearConversationRequest
-	62,  // 54: kvraft.v1.UserDataCommand.set_reaction:type_name -> kvraft.v1.SetReactionRequest
-	63,  // 55: kvraft.v1.UserDataCommand.import_history:type_name -> kvraft.v1.ImportHistoryRequest
-	64,  // 56: kvraft.v1.UserDataCommand.import_group:type_name -> kvraft.v1.ImportGroupRequest
-	65,  // 57: kvraft.v1.UserDataCommand.delete_media:type_name -> kvraft.v1.DeleteMediaRequest
-	66,  // 58: kvraft.v1.UserDataCommand.reserve_media:type_name -> kvraft.v1.ReserveMediaCommand
-	67,  // 59: kvraft.v1.UserDataCommand.update_upload:type_name -> kvraft.v1.UpdateUploadCommand
-	68,  // 60: kvraft.v1.UserDataCommand.bind_media_store:type_name -> kvraft.v1.BindMediaStoreCommand
-	69,  // 61: kvraft.v1.UserDataCommand.forget_media:type_name -> kvraft.v1.ForgetMediaCommand
-	70,  // 62: kvraft.v1.UserDataCommand.update_subscription:type_name -> kvraft.v1.UpdateSubscriptionCommand
-	71,  // 63: kvraft.v1.UserDataCommand.delete_subscription:type_name -> kvraft.v1.DeleteSubscriptionCommand
-	72,  // 64: kvraft.v1.UserDataCommand.lease_changes:type_name -> kvraft.v1.LeaseChangesCommand
-	73,  // 65: kvraft.v1.UserDataCommand.acknowledge_changes:type_name -> kvraft.v1.AcknowledgeChangesRequest
-	74,  // 66: kvraft.v1.UserDataResponse.register_device:type_name -> kvraft.v1.RegisterDeviceResponse
-	75,  // 67: kvraft.v1.UserDataResponse.remove_device:type_name -> kvraft.v1.RemoveDeviceResponse
-	76,  // 68: kvraft.v1.UserDataResponse.open_session:type_name -> kvraft.v1.OpenSessionResponse
-	77,  // 69: kvraft.v1.UserDataResponse.close_session:type_name -> kvraft.v1.CloseSessionResponse
-	78,  // 70: kvraft.v1.UserDataResponse.revoke_sessions:type_name -> kvraft.v1.RevokeSessionsResponse
-	79,  // 71: kvraft.v1.UserDataResponse.upload_prekeys:type_name -> kvraft.v1.UploadPrekeysResponse
-	80,  // 72: kvraft.v1.UserDataResponse.take_prekeys:type_name -> kvraft.v1.TakePrekeysResponse
-	9,   // 73: kvraft.v1.UserDataResponse.connect_device:type_name -> kvraft.v1.ConnectDeviceResult
-	11,  // 74: kvraft.v1.UserDataResponse.renew_gateway_lease:type_name -> kvraft.v1.RenewGatewayLeaseResponse
-	10,  // 75: kvraft.v1.UserDataResponse.set_reachability:type_name -> kvraft.v1.SetReachabilityResponse
-	81,  // 76: kvraft.v1.UserDataResponse.update_contact:type_name -> kvraft.v1.UpdateContactResponse
-	82,  // 77: kvraft.v1.UserDataResponse.batch_update_contacts:type_name -> kvraft.v1.BatchUpdateContactsResponse
-	83,  // 78: kvraft.v1.UserDataResponse.delete_contact:type_name -> kvraft.v1.DeleteContactResponse
-	84,  // 79: kvraft.v1.UserDataResponse.block_user:type_name -> kvraft.v1.BlockUserResponse
-	85,  // 80: kvraft.v1.UserDataResponse.unblock_user:type_name -> kvraft.v1.UnblockUserResponse
-	86,  // 81: kvraft.v1.UserDataResponse.create_group:type_name -> kvraft.v1.CreateGroupResponse
-	87,  // 82: kvraft.v1.UserDataResponse.update_group:type_name -> kvraft.v1.UpdateGroupResponse
-	88,  // 83: kvraft.v1.UserDataResponse.delete_group:type_name -> kvraft.v1.DeleteGroupResponse
-	89,  // 84: kvraft.v1.UserDataResponse.add_group_members:type_name -> kvraft.v1.AddGroupMembersResponse
-	90,  // 85: kvraft.v1.UserDataResponse.remove_group_members:type_name -> kvraft.v1.RemoveGroupMembersResponse
-	91,  // 86: kvraft.v1.UserDataResponse.set_group_member_role:type_name -> kvraft.v1.SetGroupMemberRoleResponse
-	92,  // 87: kvraft.v1.UserDataResponse.send_message:type_name -> kvraft.v1.SendMessageResponse
-	93,  // 88: kvraft.v1.UserDataResponse.acknowledge_messages:type_name -> kvraft.v1.AcknowledgeMessagesResponse
-	94,  // 89: kvraft.v1.UserDataResponse.purge_queue:type_name -> kvraft.v1.PurgeQueueResponse
-	95,  // 90: kvraft.v1.UserDataResponse.redrive_dead_letters:type_name -> kvraft.v1.RedriveDeadLettersResponse
-	96,  // 91: kvraft.v1.UserDataResponse.delete_dead_letters:type_name -> kvraft.v1.DeleteDeadLettersResponse
-	12,  // 92: kvraft.v1.UserDataResponse.fail_delivery:type_name -> kvraft.v1.FailDeliveryResponse
-	97,  // 93: kvraft.v1.UserDataResponse.erase_user:type_name -> kvraft.v1.EraseUserResponse
-	13,  // 94: kvraft.v1.UserDataResponse.record_export:type_name -> kvraft.v1.RecordExportResponse
-	14,  // 95: kvraft.v1.UserDataResponse.record_operation:type_name -> kvraft.v1.RecordOperationResponse
-	98,  // 96: kvraft.v1.UserDataResponse.suspend_user:type_name -> kvraft.v1.SuspendUserResponse
-	99,  // 97: kvraft.v1.UserDataResponse.update_quotas:type_name -> kvraft.v1.UpdateQuotasResponse
-	100, // 98: kvraft.v1.UserDataResponse.update_lifetime_policy:type_name -> kvraft.v1.UpdateLifetimePolicyResponse
-	101, // 99: kvraft.v1.UserDataResponse.force_rewrite:type_name -> kvraft.v1.ForceRewriteResponse
-	102, // 100: kvraft.v1.UserDataResponse.update_role:type_name -> kvraft.v1.UpdateRoleResponse
-	103, // 101: kvraft.v1.UserDataResponse.delete_role:type_name -> kvraft.v1.DeleteRoleResponse
-	104, // 102: kvraft.v1.UserDataResponse.update_principal:type_name -> kvraft.v1.UpdatePrincipalResponse
-	105, // 103: kvraft.v1.UserDataResponse.delete_principal:type_name -> kvraft.v1.DeletePrincipalResponse
-	106, // 104: kvraft.v1.UserDataResponse.create_token:type_name -> kvraft.v1.CreateTokenResponse
-	107, // 105: kvraft.v1.UserDataResponse.delete_token:type_name -> kvraft.v1.DeleteTokenResponse
-	108, // 106: kvraft.v1.UserDataResponse.enable_auth:type_name -> kvraft.v1.EnableAuthResponse
-	109, // 107: kvraft.v1.UserDataResponse.disable_auth:type_name -> kvraft.v1.DisableAuthResponse
-	110, // 108: kvraft.v1.UserDataResponse.update_issuer:type_name -> kvraft.v1.UpdateIssuerResponse
-	111, // 109: kvraft.v1.UserDataResponse.delete_issuer:type_name -> kvraft.v1.DeleteIssuerResponse
-	112, // 110: kvraft.v1.UserDataResponse.update_user_settings:type_name -> kvraft.v1.UpdateUserSettingsResponse
-	113, // 111: kvraft.v1.UserDataResponse.edit_message:type_name -> kvraft.v1.EditMessageResponse
-	114, // 112: kvraft.v1.UserDataResponse.delete_message:type_name -> kvraft.v1.DeleteMessageResponse
-	115, // 113: kvraft.v1.UserDataResponse.mark_read:type_name -> kvraft.v1.MarkReadResponse
-	116, // 114: kvraft.v1.UserDataResponse.set_push_token:type_name -> kvraft.v1.SetPushTokenResponse
-	117, // 115: kvraft.v1.UserDataResponse.delete_push_token:type_name -> kvraft.v1.DeletePushTokenResponse
-	118, // 116: kvraft.v1.UserDataResponse.lease_push_entries:type_name -> kvraft.v1.LeasePushEntriesResponse
-	119, // 117: kvraft.v1.UserDataResponse.acknowledge_push_entries:type_name -> kvraft.v1.AcknowledgePushEntriesResponse
-	120, // 118: kvraft.v1.UserDataResponse.update_conversation_settings:type_name -> kvraft.v1.UpdateConversationSettingsResponse
-	121, // 119: kvraft.v1.UserDataResponse.clear_conversation:type_name -> kvraft.v1.ClearConversationResponse
-	122, // 120: kvraft.v1.UserDataResponse.set_reaction:type_name -> kvraft.v1.SetReactionResponse
-	123, // 121: kvraft.v1.UserDataResponse.import_history:type_name -> kvraft.v1.ImportHistoryResponse
-	124, // 122: kvraft.v1.UserDataResponse.import_group:type_name -> kvraft.v1.ImportGroupResponse
-	125, // 123: kvraft.v1.UserDataResponse.delete_media:type_name -> kvraft.v1.DeleteMediaResponse
-	126, // 124: kvraft.v1.UserDataResponse.reserve_media:type_name -> kvraft.v1.ReserveMediaResponse
-	127, // 125: kvraft.v1.UserDataResponse.update_upload:type_name -> kvraft.v1.UpdateUploadResponse
-	128, // 126: kvraft.v1.UserDataResponse.bind_media_store:type_name -> kvraft.v1.BindMediaStoreResponse
-	129, // 127: kvraft.v1.UserDataResponse.forget_media:type_name -> kvraft.v1.ForgetMediaResponse
-	130, // 128: kvraft.v1.UserDataResponse.update_subscription:type_name -> kvraft.v1.UpdateSubscriptionResult
-	131, // 129: kvraft.v1.UserDataResponse.delete_subscription:type_name -> kvraft.v1.DeleteSubscriptionResult
-	132, // 130: kvraft.v1.UserDataResponse.lease_changes:type_name -> kvraft.v1.LeaseChangesResult
-	133, // 131: kvraft.v1.UserDataResponse.acknowledge_changes:type_name -> kvraft.v1.AcknowledgeChangesResponse
-	134, // 132: kvraft.v1.ConnectDeviceResult.session:type_name -> kvraft.v1.Session
-	133, // [133:133] is the sub-list for method output_type
-	133, // [133:133] is the sub-list for method input_type
-	133, // [133:133] is the sub-list for extension type_name
-	133, // [133:133] is the sub-list for extension extendee
-	0,   // [0:133] is the sub-list for field type_name
+	23,  // 10: kvraft.v1.UserDataCommand.update_contact:type_name -> kvraft.v1.UpdateContactRequest
+	24,  // 11: kvraft.v1.UserDataCommand.batch_update_contacts:type_name -> kvraft.v1.BatchUpdateContactsRequest
+	25,  // 12: kvraft.v1.UserDataCommand.delete_contact:type_name -> kvraft.v1.DeleteContactRequest
+	26,  // 13: kvraft.v1.UserDataCommand.block_user:type_name -> kvraft.v1.BlockUserRequest
+	27,  // 14: kvraft.v1.UserDataCommand.unblock_user:type_name -> kvraft.v1.UnblockUserRequest
+	5,   // 15: kvraft.v1.UserDataCommand.change_contacts:type_name -> kvraft.v1.ChangeContactsCommand
+	28,  // 16: kvraft.v1.UserDataCommand.create_group:type_name -> kvraft.v1.CreateGroupRequest
+	29,  // 17: kvraft.v1.UserDataCommand.update_group:type_name -> kvraft.v1.UpdateGroupRequest
+	30,  // 18: kvraft.v1.UserDataCommand.delete_group:type_name -> kvraft.v1.DeleteGroupRequest
+	31,  // 19: kvraft.v1.UserDataCommand.add_group_members:type_name -> kvraft.v1.AddGroupMembersRequest
+	32,  // 20: kvraft.v1.UserDataCommand.remove_group_members:type_name -> kvraft.v1.RemoveGroupMembersRequest
+	33,  // 21: kvraft.v1.UserDataCommand.set_group_member_role:type_name -> kvraft.v1.SetGroupMemberRoleRequest
+	34,  // 22: kvraft.v1.UserDataCommand.send_message:type_name -> kvraft.v1.SendMessageRequest
+	35,  // 23: kvraft.v1.UserDataCommand.acknowledge_messages:type_name -> kvraft.v1.AcknowledgeMessagesRequest
+	36,  // 24: kvraft.v1.UserDataCommand.purge_queue:type_name -> kvraft.v1.PurgeQueueRequest
+	37,  // 25: kvraft.v1.UserDataCommand.redrive_dead_letters:type_name -> kvraft.v1.RedriveDeadLettersRequest
+	38,  // 26: kvraft.v1.UserDataCommand.delete_dead_letters:type_name -> kvraft.v1.DeleteDeadLettersRequest
+	4,   // 27: kvraft.v1.UserDataCommand.fail_delivery:type_name -> kvraft.v1.FailDeliveryCommand
+	39,  // 28: kvraft.v1.UserDataCommand.erase_user:type_name -> kvraft.v1.EraseUserRequest
+	6,   // 29: kvraft.v1.UserDataCommand.record_export:type_name -> kvraft.v1.RecordExportCommand
+	7,   // 30: kvraft.v1.UserDataCommand.record_operation:type_name -> kvraft.v1.RecordOperationCommand
+	40,  // 31: kvraft.v1.UserDataCommand.suspend_user:type_name -> kvraft.v1.SuspendUserRequest
+	41,  // 32: kvraft.v1.UserDataCommand.update_quotas:type_name -> kvraft.v1.UpdateQuotasRequest
+	42,  // 33: kvraft.v1.UserDataCommand.update_lifetime_policy:type_name -> kvraft.v1.UpdateLifetimePolicyRequest
+	8,   // 34: kvraft.v1.UserDataCommand.force_rewrite:type_name -> kvraft.v1.ForceRewriteCommand
+	43,  // 35: kvraft.v1.UserDataCommand.update_role:type_name -> kvraft.v1.UpdateRoleRequest
+	44,  // 36: kvraft.v1.UserDataCommand.delete_role:type_name -> kvraft.v1.DeleteRoleRequest
+	45,  // 37: kvraft.v1.UserDataCommand.update_principal:type_name -> kvraft.v1.UpdatePrincipalRequest
+	46,  // 38: kvraft.v1.UserDataCommand.delete_principal:type_name -> kvraft.v1.DeletePrincipalRequest
+	47,  // 39: kvraft.v1.UserDataCommand.create_token:type_name -> kvraft.v1.CreateTokenRequest
+	48,  // 40: kvraft.v1.UserDataCommand.delete_token:type_name -> kvraft.v1.DeleteTokenRequest
+	49,  // 41: kvraft.v1.UserDataCommand.enable_auth:type_name -> kvraft.v1.EnableAuthRequest
+	50,  // 42: kvraft.v1.UserDataCommand.disable_auth:type_name -> kvraft.v1.DisableAuthRequest
+	51,  // 43: kvraft.v1.UserDataCommand.update_issuer:type_name -> kvraft.v1.UpdateIssuerRequest
+	52,  // 44: kvraft.v1.UserDataCommand.delete_issuer:type_name -> kvraft.v1.DeleteIssuerRequest
+	53,  // 45: kvraft.v1.UserDataCommand.update_user_settings:type_name -> kvraft.v1.UpdateUserSettingsRequest
+	54,  // 46: kvraft.v1.UserDataCommand.edit_message:type_name -> kvraft.v1.EditMessageRequest
+	55,  // 47: kvraft.v1.UserDataCommand.delete_message:type_name -> kvraft.v1.DeleteMessageRequest
+	56,  // 48: kvraft.v1.UserDataCommand.mark_read:type_name -> kvraft.v1.MarkReadRequest
+	57,  // 49: kvraft.v1.UserDataCommand.set_push_token:type_name -> kvraft.v1.SetPushTokenRequest
+	58,  // 50: kvraft.v1.UserDataCommand.delete_push_token:type_name -> kvraft.v1.DeletePushTokenRequest
+	59,  // 51: kvraft.v1.UserDataCommand.lease_push_entries:type_name -> kvraft.v1.LeasePushEntriesRequest
+	60,  // 52: kvraft.v1.UserDataCommand.acknowledge_push_entries:type_name -> kvraft.v1.AcknowledgePushEntriesRequest
+	61,  // 53: kvraft.v1.UserDataCommand.update_conversation_settings:type_name -> kvraft.v1.UpdateConversationSettingsRequest
+	62,  // 54: kvraft.v1.UserDataCommand.clear_conversation:type_name -> kvraft.v1.ClearConversationRequest
+	63,  // 55: kvraft.v1.UserDataCommand.set_reaction:type_name -> kvraft.v1.SetReactionRequest
+	64,  // 56: kvraft.v1.UserDataCommand.import_history:type_name -> kvraft.v1.ImportHistoryRequest
+	65,  // 57: kvraft.v1.UserDataCommand.import_group:type_name -> kvraft.v1.ImportGroupRequest
+	66,  // 58: kvraft.v1.UserDataCommand.delete_media:type_name -> kvraft.v1.DeleteMediaRequest
+	67,  // 59: kvraft.v1.UserDataCommand.reserve_media:type_name -> kvraft.v1.ReserveMediaCommand
+	68,  // 60: kvraft.v1.UserDataCommand.update_upload:type_name -> kvraft.v1.UpdateUploadCommand
+	69,  // 61: kvraft.v1.UserDataCommand.bind_media_store:type_name -> kvraft.v1.BindMediaStoreCommand
+	70,  // 62: kvraft.v1.UserDataCommand.forget_media:type_name -> kvraft.v1.ForgetMediaCommand
+	71,  // 63: kvraft.v1.UserDataCommand.update_subscription:type_name -> kvraft.v1.UpdateSubscriptionCommand
+	72,  // 64: kvraft.v1.UserDataCommand.delete_subscription:type_name -> kvraft.v1.DeleteSubscriptionCommand
+	73,  // 65: kvraft.v1.UserDataCommand.lease_changes:type_name -> kvraft.v1.LeaseChangesCommand
+	74,  // 66: kvraft.v1.UserDataCommand.acknowledge_changes:type_name -> kvraft.v1.AcknowledgeChangesRequest
+	75,  // 67: kvraft.v1.ChangeContactsCommand.updates:type_name -> kvraft.v1.ContactUpdate
+	76,  // 68: kvraft.v1.ChangeContactsCommand.request_id:type_name -> kvraft.v1.RequestId
+	77,  // 69: kvraft.v1.UserDataResponse.register_device:type_name -> kvraft.v1.RegisterDeviceResponse
+	78,  // 70: kvraft.v1.UserDataResponse.remove_device:type_name -> kvraft.v1.RemoveDeviceResponse
+	79,  // 71: kvraft.v1.UserDataResponse.open_session:type_name -> kvraft.v1.OpenSessionResponse
+	80,  // 72: kvraft.v1.UserDataResponse.close_session:type_name -> kvraft.v1.CloseSessionResponse
+	81,  // 73: kvraft.v1.UserDataResponse.revoke_sessions:type_name -> kvraft.v1.RevokeSessionsResponse
+	82,  // 74: kvraft.v1.UserDataResponse.upload_prekeys:type_name -> kvraft.v1.UploadPrekeysResponse
+	83,  // 75: kvraft.v1.UserDataResponse.take_prekeys:type_name -> kvraft.v1.TakePrekeysResponse
+	10,  // 76: kvraft.v1.UserDataResponse.connect_device:type_name -> kvraft.v1.ConnectDeviceResult
+	12,  // 77: kvraft.v1.UserDataResponse.renew_gateway_lease:type_name -> kvraft.v1.RenewGatewayLeaseResponse
+	11,  // 78: kvraft.v1.UserDataResponse.set_reachability:type_name -> kvraft.v1.SetReachabilityResponse
+	84,  // 79: kvraft.v1.UserDataResponse.update_contact:type_name -> kvraft.v1.UpdateContactResponse
+	85,  // 80: kvraft.v1.UserDataResponse.batch_update_contacts:type_name -> kvraft.v1.BatchUpdateContactsResponse
+	86,  // 81: kvraft.v1.UserDataResponse.delete_contact:type_name -> kvraft.v1.DeleteContactResponse
+	87,  // 82: kvraft.v1.UserDataResponse.block_user:type_name -> kvraft.v1.BlockUserResponse
+	88,  // 83: kvraft.v1.UserDataResponse.unblock_user:type_name -> kvraft.v1.UnblockUserResponse
+	89,  // 84: kvraft.v1.UserDataResponse.change_contacts:type_name -> kvraft.v1.UploadContactsResponse
+	90,  // 85: kvraft.v1.UserDataResponse.create_group:type_name -> kvraft.v1.CreateGroupResponse
+	91,  // 86: kvraft.v1.UserDataResponse.update_group:type_name -> kvraft.v1.UpdateGroupResponse
+	92,  // 87: kvraft.v1.UserDataResponse.delete_group:type_name -> kvraft.v1.DeleteGroupResponse
+	93,  // 88: kvraft.v1.UserDataResponse.add_group_members:type_name -> kvraft.v1.AddGroupMembersResponse
+	94,  // 89: kvraft.v1.UserDataResponse.remove_group_members:type_name -> kvraft.v1.RemoveGroupMembersResponse
+	95,  // 90: kvraft.v1.UserDataResponse.set_group_member_role:type_name -> kvraft.v1.SetGroupMemberRoleResponse
+	96,  // 91: kvraft.v1.UserDataResponse.send_message:type_name -> kvraft.v1.SendMessageResponse
+	97,  // 92: kvraft.v1.UserDataResponse.acknowledge_messages:type_name -> kvraft.v1.AcknowledgeMessagesResponse
+	98,  // 93: kvraft.v1.UserDataResponse.purge_queue:type_name -> kvraft.v1.PurgeQueueResponse
+	99,  // 94: kvraft.v1.UserDataResponse.redrive_dead_letters:type_name -> kvraft.v1.RedriveDeadLettersResponse
+	100, // 95: kvraft.v1.UserDataResponse.delete_dead_letters:type_name -> kvraft.v1.DeleteDeadLettersResponse
+	13,  // 96: kvraft.v1.UserDataResponse.fail_delivery:type_name -> kvraft.v1.FailDeliveryResponse
+	101, // 97: kvraft.v1.UserDataResponse.erase_user:type_name -> kvraft.v1.EraseUserResponse
+	14,  // 98: kvraft.v1.UserDataResponse.record_export:type_name -> kvraft.v1.RecordExportResponse
+	15,  // 99: kvraft.v1.UserDataResponse.record_operation:type_name -> kvraft.v1.RecordOperationResponse
+	102, // 100: kvraft.v1.UserDataResponse.suspend_user:type_name -> kvraft.v1.SuspendUserResponse
+	103, // 101: kvraft.v1.UserDataResponse.update_quotas:type_name -> kvraft.v1.UpdateQuotasResponse
+	104, // 102: kvraft.v1.UserDataResponse.update_lifetime_policy:type_name -> kvraft.v1.UpdateLifetimePolicyResponse
+	105, // 103: kvraft.v1.UserDataResponse.force_rewrite:type_name -> kvraft.v1.ForceRewriteResponse
+	106, // 104: kvraft.v1.UserDataResponse.update_role:type_name -> kvraft.v1.UpdateRoleResponse
+	107, // 105: kvraft.v1.UserDataResponse.delete_role:type_name -> kvraft.v1.DeleteRoleResponse
+	108, // 106: kvraft.v1.UserDataResponse.update_principal:type_name -> kvraft.v1.UpdatePrincipalResponse
+	109, // 107: kvraft.v1.UserDataResponse.delete_principal:type_name -> kvraft.v1.DeletePrincipalResponse
+	110, // 108: kvraft.v1.UserDataResponse.create_token:type_name -> kvraft.v1.CreateTokenResponse
+	111, // 109: kvraft.v1.UserDataResponse.delete_token:type_name -> kvraft.v1.DeleteTokenResponse
+	112, // 110: kvraft.v1.UserDataResponse.enable_auth:type_name -> kvraft.v1.EnableAuthResponse
+	113, // 111: kvraft.v1.UserDataResponse.disable_auth:type_name -> kvraft.v1.DisableAuthResponse
+	114, // 112: kvraft.v1.UserDataResponse.update_issuer:type_name -> kvraft.v1.UpdateIssuerResponse
+	115, // 113: kvraft.v1.UserDataResponse.delete_issuer:type_name -> kvraft.v1.DeleteIssuerResponse
+	116, // 114: kvraft.v1.UserDataResponse.update_user_settings:type_name -> kvraft.v1.UpdateUserSettingsResponse
+	117, // 115: kvraft.v1.UserDataResponse.edit_message:type_name -> kvraft.v1.EditMessageResponse
+	118, // 116: kvraft.v1.UserDataResponse.delete_message:type_name -> kvraft.v1.DeleteMessageResponse
+	119, // 117: kvraft.v1.UserDataResponse.mark_read:type_name -> kvraft.v1.MarkReadResponse
+	120, // 118: kvraft.v1.UserDataResponse.set_push_token:type_name -> kvraft.v1.SetPushTokenResponse
+	121, // 119: kvraft.v1.UserDataResponse.delete_push_token:type_name -> kvraft.v1.DeletePushTokenResponse
+	122, // 120: kvraft.v1.UserDataResponse.lease_push_entries:type_name -> kvraft.v1.LeasePushEntriesResponse
+	123, // 121: kvraft.v1.UserDataResponse.acknowledge_push_entries:type_name -> kvraft.v1.AcknowledgePushEntriesResponse
+	124, // 122: kvraft.v1.UserDataResponse.update_conversation_settings:type_name -> kvraft.v1.UpdateConversationSettingsResponse
+	125, // 123: kvraft.v1.UserDataResponse.clear_conversation:type_name -> kvraft.v1.ClearConversationResponse
+	126, // 124: kvraft.v1.UserDataResponse.set_reaction:type_name -> kvraft.v1.SetReactionResponse
+	127, // 125: kvraft.v1.UserDataResponse.import_history:type_name -> kvraft.v1.ImportHistoryResponse
+	128, // 126: kvraft.v1.UserDataResponse.import_group:type_name -> kvraft.v1.ImportGroupResponse
+	129, // 127: kvraft.v1.UserDataResponse.delete_media:type_name -> kvraft.v1.DeleteMediaResponse
+	130, // 128: kvraft.v1.UserDataResponse.reserve_media:type_name -> kvraft.v1.ReserveMediaResponse
+	131, // 129: kvraft.v1.UserDataResponse.update_upload:type_name -> kvraft.v1.UpdateUploadResponse
+	132, // 130: kvraft.v1.UserDataResponse.bind_media_store:type_name -> kvraft.v1.BindMediaStoreResponse
+	133, // 131: kvraft.v1.UserDataResponse.forget_media:type_name -> kvraft.v1.ForgetMediaResponse
+	134, // 132: kvraft.v1.UserDataResponse.update_subscription:type_name -> kvraft.v1.UpdateSubscriptionResult
+	135, // 133: kvraft.v1.UserDataResponse.delete_subscription:type_name -> kvraft.v1.DeleteSubscriptionResult
+	136, // 134: kvraft.v1.UserDataResponse.lease_changes:type_name -> kvraft.v1.LeaseChangesResult
+	137, // 135: kvraft.v1.UserDataResponse.acknowledge_changes:type_name -> kvraft.v1.AcknowledgeChangesResponse
+	138, // 136: kvraft.v1.ConnectDeviceResult.session:type_name -> kvraft.v1.Session
+	137, // [137:137] is the sub-list for method output_type
+	137, // [137:137] is the sub-list for method input_type
+	137, // [137:137] is the sub-list for extension type_name
+	137, // [137:137] is the sub-list for extension extendee
+	0,   // [0:137] is the sub-list for field type_name
 }
 
 func init() { file_kvraft_v1_user_data_proto_init() }
@@ -3713,6 +3848,7 @@ func file_kvraft_v1_user_data_proto_init() {
 		(*UserDataCommand_DeleteContact)(nil),
 		(*UserDataCommand_BlockUser)(nil),
 		(*UserDataCommand_UnblockUser)(nil),
+		(*UserDataCommand_ChangeContacts)(nil),
 		(*UserDataCommand_CreateGroup)(nil),
 		(*UserDataCommand_UpdateGroup)(nil),
 		(*UserDataCommand_DeleteGroup)(nil),
@@ -3766,7 +3902,7 @@ func file_kvraft_v1_user_data_proto_init() {
 		(*UserDataCommand_AcknowledgeChanges)(nil),
 	}
 	file_kvraft_v1_user_data_proto_msgTypes[1].OneofWrappers = []any{}
-	file_kvraft_v1_user_data_proto_msgTypes[8].OneofWrappers = []any{
+	file_kvraft_v1_user_data_proto_msgTypes[9].OneofWrappers = []any{
 		(*UserDataResponse_RegisterDevice)(nil),
 		(*UserDataResponse_RemoveDevice)(nil),
 		(*UserDataResponse_OpenSession)(nil),
@@ -3782,6 +3918,7 @@ func file_kvraft_v1_user_data_proto_init() {
 		(*UserDataResponse_DeleteContact)(nil),
 		(*UserDataResponse_BlockUser)(nil),
 		(*UserDataResponse_UnblockUser)(nil),
+		(*UserDataResponse_ChangeContacts)(nil),
 		(*UserDataResponse_CreateGroup)(nil),
 		(*UserDataResponse_UpdateGroup)(nil),
 		(*UserDataResponse_DeleteGroup)(nil),
@@ -3840,7 +3977,7 @@ func file_kvraft_v1_user_data_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_kvraft_v1_user_data_proto_rawDesc), len(file_kvraft_v1_user_data_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   15,
+			NumMessages:   16,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -18,7 +18,6 @@ export function setUpDialogs(chat, navigate) {
       setText(dialog.querySelector(".error"), "");
       dialog.showModal();
       dialog.dispatchEvent(new Event("settled"));
-      chat.refreshAccount().catch(console.warn); // another device may have changed it
     };
   }
   for (const button of document.querySelectorAll("[data-closes]")) {

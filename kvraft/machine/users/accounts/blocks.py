@@ -14,6 +14,7 @@ from kvraft.internal.v1.cell_pb2 import QueueRemovalRow
 from kvraft.machine import features
 from kvraft.machine.plain import Outgoing
 from kvraft.machine.results import Failed
+from kvraft.machine.users.accounts import account_events
 from kvraft.machine.users.core import keys, policy
 from kvraft.machine.users.core.registry import Steps, command
 from kvraft.machine.users.core.rows import find_user, put_user
@@ -91,6 +92,7 @@ def block(space: UserSpace, request: contact_pb2.BlockUserRequest) -> Steps:
         if wanted == contact_pb2.BLOCK_SCOPE_DIRECT_AND_GROUPS and space.level >= features.WIDENED_BLOCKS:
             blocked.widen_time.FromMilliseconds(space.clock_ms)
     _note_scope(space, request, wanted)
+    account_events.notify(space, request.user_id)
     space.put(row_key, blocked.SerializeToString(deterministic=True), previous)
     if cancels:
         is_direct = wanted == contact_pb2.BLOCK_SCOPE_DIRECT
@@ -131,6 +133,7 @@ def unblock(
     put_user(space, request.user_id, user, user_row)
     space.delete(row_key, previous)
     _note_scope(space, request, contact_pb2.BlockedUser.FromString(previous).scope)
+    account_events.notify(space, request.user_id)
     return contact_pb2.UnblockUserResponse(unblocked=True)
 
 

@@ -2,14 +2,15 @@
 
 A contact is stored under its ID and indexed under the revision of its last change. A deleted contact keeps a
 tombstone in the index, and a row that points to it, until it is created again. One scan therefore lists each
-changed contact once. The last 10,000 tombstones of a user are kept; `UserRow.contacts_floor_revision` is the
-revision of the newest discarded one.
+changed contact once. At most 10,000 tombstones of a user are kept. Those of one revision are discarded
+together, and `UserRow.contacts_floor_revision` is the last such revision.
 """
 
 from __future__ import annotations
 
 import struct
 from collections.abc import Iterator, Sequence
+from copy import copy
 from typing import NamedTuple
 
 from kvraft.api.limits import CONTACTS_MAX
@@ -17,16 +18,17 @@ from kvraft.api.reasons import Reason
 from kvraft.internal.v1 import row_pb2
 from kvraft.machine import features
 from kvraft.machine.results import Failed
-from kvraft.machine.users.accounts import blocks
+from kvraft.machine.users.accounts import account_events, blocks
+from kvraft.machine.users.accounts.settings import copy_fields
 from kvraft.machine.users.core import exports, keys
-from kvraft.machine.users.core.registry import command
+from kvraft.machine.users.core.registry import PLAIN_WORK, command
 from kvraft.machine.users.core.row_kinds import USER, Kind
 from kvraft.machine.users.core.rows import find_user, first_revision, put_user
 from kvraft.machine.users.core.space import UserSpace
 from kvraft.machine.users.history import conversation_rows, journal
 from kvraft.machine.users.queues import push_feed
 from kvraft.storage.interfaces import StateReader
-from kvraft.v1 import contact_pb2
+from kvraft.v1 import contact_pb2, user_data_pb2
 
 DELETIONS_MAX = 10_000
 """Tombstones kept per user."""
@@ -90,6 +92,13 @@ def changes_after(
         )
 
 
+def ids_changed_after(state: StateReader, user_id: str, revision: int) -> set[str]:
+    """Returns the IDs of the contacts that were changed or deleted after `revision`."""
+    _, end = keys.of_user_range(user_id, b"d")
+    rows = state.scan(keys.contact_change_key(user_id, revision + 1, ""), end)
+    return {keys.revision_and_contact_of_row(row_key)[1] for row_key, _ in rows}
+
+
 def floor_revision(user: row_pb2.UserRow) -> int:
     """Returns the oldest revision from which a copy can be synchronized. An older copy may hold contacts
     whose tombstones are discarded, or those of an erased user with the same ID."""
@@ -119,7 +128,25 @@ def batch_update(
     updated = _update(space, request.user_id, request.updates)
     if isinstance(updated, Failed):
         return updated
-    return contact_pb2.BatchUpdateContactsResponse(etag=str(space.revision))
+    return contact_pb2.BatchUpdateContactsResponse(etag=str(space.revision) if space.changed else "")
+
+
+def _change_work(_state: StateReader, change: user_data_pb2.ChangeContactsCommand) -> int:
+    return PLAIN_WORK * (1 + len(change.updates) + len(change.removed_ids))
+
+
+@command("change_contacts", work=_change_work)
+def change(
+    space: UserSpace, command: user_data_pb2.ChangeContactsCommand
+) -> contact_pb2.UploadContactsResponse | Failed:
+    """Applies one step of an upload."""
+    updated = _update(space, command.user_id, command.updates)
+    if isinstance(updated, Failed):
+        return updated
+    return contact_pb2.UploadContactsResponse(
+        changed=sum(each.mod_revision == space.revision for each in updated),
+        removed=_delete(space, command.user_id, command.removed_ids),
+    )
 
 
 @command("delete_contact")
@@ -127,33 +154,40 @@ def delete(
     space: UserSpace, request: contact_pb2.DeleteContactRequest
 ) -> contact_pb2.DeleteContactResponse | Failed:
     """Deletes a contact, if the user has it."""
-    found = find_user(space.state, request.user_id)
-    if found is None:
+    if space.get(keys.user_key(request.user_id)) is None:
         return Failed(Reason.USER_NOT_FOUND, name=request.user_id)
-    row_key = keys.contact_key(request.user_id, request.contact_id)
-    row = space.get(row_key)
-    if row is None:
-        return contact_pb2.DeleteContactResponse(deleted=False)
-    contact = contact_pb2.Contact.FromString(row)
-    if request.etag and request.etag != contact.etag:
+    contact = find(space.state, request.user_id, request.contact_id) if request.etag else None
+    if contact is not None and contact.etag != request.etag:
         return Failed(Reason.ETAG_MISMATCH)
-    user, user_row = found
-    space.delete(row_key, row)
-    _move_change(space, request.user_id, contact, _DELETED)
-    if contact.HasField("mute_until"):
-        _note_muting(space, request.user_id, contact)
-    deletion_key = keys.contact_deletion_key(request.user_id, request.contact_id)
-    space.put(deletion_key, _REVISION.pack(space.revision), None)
-    # Presence may be visible to contacts only.
-    space.touched.visibility[request.user_id] = None
-    user.contacts -= 1
-    user.deleted_contacts += 1
-    if user.deleted_contacts > DELETIONS_MAX:
-        oldest = _oldest_tombstone(space.state, request.user_id, user.contacts_floor_revision)
-        user.contacts_floor_revision, contact_id = oldest
-        user.deleted_contacts -= _delete_tombstone(space, request.user_id, contact_id)
-    put_user(space, request.user_id, user, user_row)
-    return contact_pb2.DeleteContactResponse(deleted=True)
+    return contact_pb2.DeleteContactResponse(
+        deleted=_delete(space, request.user_id, [request.contact_id]) > 0
+    )
+
+
+def _delete(space: UserSpace, user_id: str, contact_ids: Sequence[str]) -> int:
+    """Deletes those of some contacts that an existing user has, and returns their number."""
+    deleted = 0
+    for contact_id in contact_ids:
+        row_key = keys.contact_key(user_id, contact_id)
+        if (row := space.get(row_key)) is None:
+            continue
+        contact = contact_pb2.Contact.FromString(row)
+        space.delete(row_key, row)
+        _move_change(space, user_id, contact, _DELETED)
+        if contact.HasField("mute_until"):
+            _note_muting(space, user_id, contact)
+        space.put(keys.contact_deletion_key(user_id, contact_id), _REVISION.pack(space.revision), None)
+        deleted += 1
+    if deleted and (found := find_user(space.state, user_id)):
+        user, user_row = found
+        # Presence may be visible to contacts only.
+        space.touched.visibility[user_id] = None
+        user.contacts -= deleted
+        user.deleted_contacts += deleted
+        _discard_tombstones(space, user_id, user)
+        put_user(space, user_id, user, user_row)
+        account_events.notify(space, user_id)
+    return deleted
 
 
 def unmute(space: UserSpace, user_id: str, contact_id: str) -> None:
@@ -185,13 +219,15 @@ def _update(
         return Failed(Reason.TOO_MANY_CONTACTS)
 
     updated = []
-    for each, row, contact in zip(updates, rows, previous, strict=True):
-        if contact is None:
-            contact = contact_pb2.Contact(contact_id=each.contact.contact_id)  # noqa: PLW2901
+    for each, row, stored in zip(updates, rows, previous, strict=True):
+        before = stored or contact_pb2.Contact(contact_id=each.contact.contact_id)
+        contact = with_update(before, each, space.level)
+        updated.append(contact)
+        if stored is None:
             user.deleted_contacts -= _delete_tombstone(space, user_id, contact.contact_id)
-        mute_ns = contact.mute_until.ToNanoseconds()
-        _set_fields(space, contact, each)
-        if contact.mute_until.ToNanoseconds() != mute_ns:
+        elif contact == stored and space.level >= features.CONTACT_UPLOADS:
+            continue
+        if contact.mute_until.ToNanoseconds() != before.mute_until.ToNanoseconds():
             _note_muting(space, user_id, contact)
         _move_change(space, user_id, contact, _CHANGED)
         contact.mod_revision = space.revision
@@ -199,11 +235,12 @@ def _update(
         space.put(
             keys.contact_key(user_id, contact.contact_id), contact.SerializeToString(deterministic=True), row
         )
-        updated.append(contact)
     if created:
         space.touched.visibility[user_id] = None
         user.contacts += created
         put_user(space, user_id, user, user_row)
+    if any(contact.mod_revision == space.revision for contact in updated):
+        account_events.notify(space, user_id)
     return updated
 
 
@@ -214,21 +251,20 @@ def _note_muting(space: UserSpace, user_id: str, contact: contact_pb2.Contact) -
     push_feed.note_muting(space, user_id)
 
 
-def _default_paths(space: UserSpace, contact: contact_pb2.Contact) -> Sequence[str]:
+def _default_paths(contact: contact_pb2.Contact, level: int) -> Sequence[str]:
     """Returns the fields that an update without a mask sets."""
-    if space.level < features.PARTIAL_UPDATES:
+    if level < features.PARTIAL_UPDATES:
         return FIELDS
     return [field.name for field, _ in contact.ListFields() if field.name in FIELDS]
 
 
-def _set_fields(space: UserSpace, contact: contact_pb2.Contact, update: contact_pb2.ContactUpdate) -> None:
-    for path in update.update_mask.paths or _default_paths(space, update.contact):
-        if path != "mute_until":
-            setattr(contact, path, getattr(update.contact, path))
-        elif update.contact.HasField("mute_until"):
-            contact.mute_until.CopyFrom(update.contact.mute_until)
-        else:
-            contact.ClearField("mute_until")
+def with_update(
+    before: contact_pb2.Contact, update: contact_pb2.ContactUpdate, level: int = features.LATEST
+) -> contact_pb2.Contact:
+    """Returns a copy of a contact with the fields that an update sets."""
+    contact = copy(before)
+    copy_fields(update.contact, contact, update.update_mask.paths or _default_paths(update.contact, level))
+    return contact
 
 
 def _move_change(space: UserSpace, user_id: str, contact: contact_pb2.Contact, row: bytes) -> None:
@@ -250,13 +286,24 @@ def _delete_tombstone(space: UserSpace, user_id: str, contact_id: str) -> int:
     return 1
 
 
-def _oldest_tombstone(state: StateReader, user_id: str, floor_revision: int) -> tuple[int, str]:
-    """Returns the revision and contact ID of the oldest tombstone."""
+def _discard_tombstones(space: UserSpace, user_id: str, user: row_pb2.UserRow) -> None:
+    """Deletes the tombstones of the oldest revisions while the user has too many, and raises the floor."""
+    if user.deleted_contacts <= DELETIONS_MAX:
+        return
     _, end = keys.of_user_range(user_id, b"d")
-    start = keys.contact_change_key(user_id, floor_revision + 1, "")
+    start = keys.contact_change_key(user_id, user.contacts_floor_revision + 1, "")
+    discarded_ids: list[str] = []
     # The skipped rows end up below the next floor, so each row is skipped only once.
-    row_key = next(row_key for row_key, row in state.scan(start, end) if row == _DELETED)
-    return keys.revision_and_contact_of_row(row_key)
+    for row_key, row in space.state.scan(start, end):
+        revision, contact_id = keys.revision_and_contact_of_row(row_key)
+        is_enough = user.deleted_contacts - len(discarded_ids) <= DELETIONS_MAX
+        if is_enough and revision > user.contacts_floor_revision:
+            break
+        if row == _DELETED:
+            user.contacts_floor_revision = revision
+            discarded_ids.append(contact_id)
+    for contact_id in discarded_ids:
+        user.deleted_contacts -= _delete_tombstone(space, user_id, contact_id)
 
 
 def _export(subject: exports.Subject) -> exports.Items:

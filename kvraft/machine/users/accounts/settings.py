@@ -10,6 +10,7 @@ from google.protobuf.message import Message
 from kvraft.api.reasons import Reason
 from kvraft.machine import work
 from kvraft.machine.results import Failed
+from kvraft.machine.users.accounts import account_events
 from kvraft.machine.users.core import keys, pending_effects
 from kvraft.machine.users.core.registry import Steps, command
 from kvraft.machine.users.core.rows import find_user
@@ -45,6 +46,7 @@ def update(space: UserSpace, request: settings_pb2.UpdateUserSettingsRequest) ->
             yield 0
     space.put(keys.user_key(request.user_id), row, previous)
     space.touched.visibility[request.user_id] = None
+    account_events.notify(space, request.user_id)
     return settings_pb2.UpdateUserSettingsResponse(settings=user.settings)
 
 

@@ -1,4 +1,4 @@
-"""ContactService: reads of contacts, their changes and block lists, on any node.
+"""ContactService: uploads of contacts, and reads of contacts, block lists and users, on any node.
 
 The pages of a list are read at different revisions. Their tokens carry the first page's revision, which the
 last page returns as the start of the next synchronization. No change is therefore missed, though some are
@@ -17,9 +17,14 @@ from kvraft.api.errors import RequestError
 from kvraft.api.reasons import Reason
 from kvraft.machine.users.accounts import blocks, contacts
 from kvraft.machine.users.accounts.contacts import ContactChange
+from kvraft.machine.users.core import keys
+from kvraft.node.serving import Serving
 from kvraft.rpc.core.context import Context
+from kvraft.rpc.core.header import ResponseHeaders
 from kvraft.rpc.core.page_tokens import unknown_token
 from kvraft.rpc.core.pages import Page, last_id
+from kvraft.rpc.users.accounts.contact_requests import check_find_users
+from kvraft.rpc.users.accounts.contact_upload import ContactUploader, WriteStep
 from kvraft.rpc.users.user_service import UserService, user_of
 from kvraft.rpc.validation.checks import check_user_id
 from kvraft.v1 import common_pb2, contact_pb2
@@ -33,7 +38,27 @@ demand a resync."""
 class ContactServicer(UserService):
     """Serves contacts and block lists of one node."""
 
+    def __init__(self, node: Serving, headers: ResponseHeaders, write: WriteStep) -> None:
+        super().__init__(node, headers)
+        self._uploader = ContactUploader(node, headers, write)
+
     # --- contacts -----------------------------------------------------------------------------
+
+    async def UploadContacts(
+        self, request: contact_pb2.UploadContactsRequest, _context: Context
+    ) -> contact_pb2.UploadContactsResponse:
+        return await self._uploader.upload(request)
+
+    async def FindUsers(
+        self, request: contact_pb2.FindUsersRequest, _context: Context
+    ) -> contact_pb2.FindUsersResponse:
+        check_find_users(request)
+        await self._fresh(common_pb2.CONSISTENCY_LINEARIZABLE, 0)
+        user_ids = dict.fromkeys(request.user_ids)
+        found = await self._read(
+            lambda state: [each for each in user_ids if state.get(keys.user_key(each)) is not None]
+        )
+        return contact_pb2.FindUsersResponse(header=self._header(), user_ids=found)
 
     async def GetContact(
         self, request: contact_pb2.GetContactRequest, _context: Context
@@ -71,7 +96,8 @@ class ContactServicer(UserService):
                 raise _resync_required(since, f"but the cluster is only at revision {header.revision}")
             # A client that starts from revision 0 has no contacts, so it cannot miss a compacted deletion.
             floor = contacts.floor_revision(user)
-            if since and after < floor:
+            is_within_floor = place.revision == floor > since  # the page ended amid that revision's deletions
+            if since and (after < floor or is_within_floor):
                 raise _resync_required(since, f"but deletions up to revision {floor} may have been compacted")
             changes = contacts.changes_after(state, request.user_id, after, place.contact_id)
         sync_revision = place.sync_revision or header.revision

@@ -11,6 +11,7 @@ import pytest
 from kvraft.client import (
     BlockScope,
     Client,
+    ContactUpdate,
     KvraftError,
     NotFound,
     Reaction,
@@ -153,3 +154,26 @@ def test_a_retry_has_the_reactions_although_its_stored_response_does_not() -> No
             assert not any(b"secret" in row for _, row in served.node.state.scan(b"\0", None))
 
     asyncio.run(scenario())
+
+
+def test_connected_devices_learn_of_changed_contacts_and_blocks() -> None:
+    async def scenario(client: Client) -> None:
+        await team(client)
+        contacts, update = client.contacts, ContactUpdate(contact_id="cy", display_name="Cy")
+        changed = [SynchronizeRequired("", "", 0, account_changed=True)]
+        async with AsyncExitStack() as stack:
+            ann = await connect(stack, client, "ann", reaction_events=True)
+            cy = await connect(stack, client, "cy", reaction_events=True)
+            for write, expected in (
+                (lambda: contacts.upload("ann", [update]), changed),
+                (lambda: contacts.update("ann", update), []),
+                (lambda: contacts.delete("ann", "cy"), changed),
+                (lambda: contacts.block("ann", "cy"), changed),
+                (lambda: contacts.block("ann", "cy"), []),
+                (lambda: contacts.unblock("ann", "cy"), changed),
+            ):
+                await write()
+                assert await events(client, "ann", ann) == expected
+            assert await events(client, "cy", cy) == []
+
+    with_client(scenario)

@@ -88,7 +88,9 @@ def test_rpc_without_a_request_id_declares_its_idempotency(path: str) -> None:
 def test_client_derives_retry_safety_from_the_idempotency_level(path: str) -> None:
     level = _level(RPCS[path])
     assert METHODS[path].changes_state == (level != MethodOptions.NO_SIDE_EFFECTS)
-    assert METHODS[path].is_repeatable == (level != MethodOptions.IDEMPOTENCY_UNKNOWN)
+    assert METHODS[path].is_repeatable == (
+        level != MethodOptions.IDEMPOTENCY_UNKNOWN or METHODS[path].is_keyed
+    )
 
 
 def test_send_keep_alive_and_export_are_retryable_writes() -> None:

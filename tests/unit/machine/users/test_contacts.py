@@ -116,7 +116,7 @@ def test_contact_update_with_a_stale_etag_fails(store: ContactStore) -> None:
     assert store.refused("update_contact", updating("bob", etag="1")) == Reason.ETAG_MISMATCH
     store.update("bob", etag="0")
     assert store.refused("update_contact", updating("bob", etag="0")) == Reason.ETAG_MISMATCH
-    assert store.update("bob", etag="2").contact.etag == "3"
+    assert store.update("bob", etag="2", favorite=True).contact.etag == "3"
     assert store.refused("update_contact", updating("bob", etag="2")) == Reason.ETAG_MISMATCH
 
 
@@ -124,7 +124,7 @@ def test_a_batch_is_one_revision_and_all_or_nothing(store: ContactStore) -> None
     store.update("bob")
     assert store.update_many("carol", "bob", "dan").etag == "3"
     assert store.contact_ids() == ["bob", "carol", "dan"]
-    assert store.changes(0) == [(3, "bob", True), (3, "carol", True), (3, "dan", True)]
+    assert store.changes(0) == [(2, "bob", True), (3, "carol", True), (3, "dan", True)]
     assert store.user.contacts == 3
 
     updates = [updating("erin").update, updating("bob", etag="1").update]
@@ -173,7 +173,7 @@ def test_a_user_without_devices_has_no_contacts(store: ContactStore) -> None:
 def test_changes_list_only_the_latest_change_of_each_contact(store: ContactStore) -> None:
     store.update("bob")
     store.update("carol")
-    store.update("bob")
+    store.update("bob", favorite=True)
     store.delete("carol")
 
     assert store.changes(0) == [(4, "bob", True), (5, "carol", False)]
@@ -198,7 +198,7 @@ def test_recreating_a_contact_removes_its_tombstone(store: ContactStore) -> None
 
 def test_changes_continue_in_the_middle_of_a_revision(store: ContactStore) -> None:
     store.update_many("a", "b", "c")
-    store.update("b")
+    store.update("b", favorite=True)
 
     rest = contacts.changes_after(store.state, "alice", 2, "a")
     assert [(each.revision, each.contact_id) for each in rest] == [(2, "c"), (3, "b")]
@@ -210,7 +210,7 @@ def test_oldest_contact_tombstones_are_dropped(store: ContactStore, monkeypatch:
     for contact_id in ("a", "b"):
         store.delete(contact_id)  # 3, 4
     assert store.user.contacts_floor_revision == 0
-    store.update("kept")  # 5
+    store.update("kept", favorite=True)  # 5
     store.delete("c")  # 6
 
     assert store.changes(0) == [(4, "b", False), (5, "kept", True), (6, "c", False)]

@@ -13,6 +13,7 @@ def test_reads_that_are_not_forwarded_are_those_that_reach_other_cells_themselve
     reads = {each.name: route_of(each) for each in METHODS if not of_rpc(each.full_name).changes_state}
     assert {name for name, route in reads.items() if route is Route.HANDLER} == {
         "DownloadMedia",
+        "FindUsers",
         "GetCellRestore",
         "GetPresence",
         "GetShardMap",

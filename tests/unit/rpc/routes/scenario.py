@@ -229,6 +229,8 @@ class Scenario:
     async def _contacts(self) -> None:
         await self.ok("UpdateContact", user_id="ann", update={"contact": {"contact_id": "bob"}})
         await self.ok("BatchUpdateContacts", user_id="ann", updates=[{"contact": {"contact_id": "cy"}}])
+        await self.ok("UploadContacts", user_id="ann", updates=[{"contact": {"contact_id": "dee"}}])
+        await self.ok("FindUsers", user_ids=["ann"])
         await self.ok("DeleteContact", user_id="ann", contact_id="bob")
 
     async def _feeds(self) -> None:

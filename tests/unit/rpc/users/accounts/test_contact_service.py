@@ -274,7 +274,7 @@ def test_changes_during_paging_appear_in_the_next_sync(alice: Service) -> None:
 
 def test_changes_come_by_revision_and_id_in_pages(alice: Service) -> None:
     update_many(alice, "a", "b", "c", "d")  # 2
-    update(alice, "b")  # 3
+    update(alice, "b", favorite=True)  # 3
     delete(alice, "a")  # 4
 
     first = list_page(alice, since_revision=0, page_size=1)
@@ -333,7 +333,7 @@ def test_a_deletion_that_is_forgotten_between_two_pages_is_not_missed(
 ) -> None:
     monkeypatch.setattr(contacts, "DELETIONS_MAX", 2)
     update_many(alice, "a", "b", "c", "d")  # 2
-    update(alice, "d")  # 3
+    update(alice, "d", favorite=True)  # 3
     delete(alice, "a")  # 4
     changed = list_page(alice, since_revision=2, page_size=1)
     everything = list_page(alice, since_revision=0, page_size=1)
@@ -380,3 +380,45 @@ def test_page_token_is_bound_to_its_query(alice: Service) -> None:
         with pytest.raises(Failed) as failed:
             alice.call(alice.contact.ListContacts, request)
         assert (failed.value.code, failed.value.field) == (INVALID, "page_token")
+
+
+def upload(service: Service, key: bytes, *contact_ids: str) -> contact_pb2.UploadContactsResponse:
+    request = contact_pb2.UploadContactsRequest(
+        user_id="alice",
+        updates=[{"contact": {"contact_id": each, "display_name": "Uploaded"}} for each in contact_ids],
+        remove_missing=True,
+        request_id={"idempotency_key": key * 16} if key else None,
+    )
+    response: contact_pb2.UploadContactsResponse = service.call(service.contact.UploadContacts, request)
+    return response
+
+
+def test_a_rename_without_a_mask_keeps_the_favorite(alice: Service) -> None:
+    update(alice, "bob", favorite=True)
+    assert update(alice, "bob", display_name="Robert").contact.favorite
+    assert upload(alice, b"", "bob").changed == 1
+    assert list_page(alice).contacts[0].favorite
+
+
+def test_a_repeated_upload_undoes_no_later_write(alice: Service) -> None:
+    upload(alice, b"1", "bob", "cy")
+    delete(alice, "bob")
+    update(alice, "dee")
+    upload(alice, b"1", "bob", "cy")
+    assert ids(list_page(alice)) == ["cy", "dee"]
+    with pytest.raises(Failed) as failed:
+        upload(alice, b"1", "eve")
+    assert failed.value.reason == "IDEMPOTENCY_KEY_REUSED"
+
+
+def test_a_page_amid_discarded_deletions_requires_a_resync(
+    alice: Service, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(contacts, "DELETIONS_MAX", 3)
+    since = upload(alice, b"", "a", "b", "c", "d").header.revision
+    upload(alice, b"", "d")
+    page = list_page(alice, since_revision=since, page_size=1)
+    delete(alice, "d")
+    with pytest.raises(Failed) as failed:
+        list_page(alice, since_revision=since, page_size=1, page_token=page.next_page_token)
+    assert failed.value.reason == "RESYNC_REQUIRED"

@@ -7,6 +7,7 @@ import dev.kvraft.v1.BatchSendMessagesResponse;
 import dev.kvraft.v1.RequestId;
 import dev.kvraft.v1.RevokeSessionsRequest;
 import dev.kvraft.v1.SendMessageRequest;
+import dev.kvraft.v1.UploadContactsRequest;
 import io.grpc.MethodDescriptor;
 import java.time.Duration;
 import java.util.UUID;
@@ -45,15 +46,17 @@ final class Attempts<Q extends Message, A> {
     }
 
     /**
-     * Keeps RevokeSessions out of batches by giving it an idempotency key: the node may hold its response for a second.
+     * Gives an idempotency key to the writes that are not batched. The node may hold the response of a revocation for a
+     * second, and an upload of contacts takes several commands.
      */
     @SuppressWarnings("unchecked")
     static <Q extends Message> Q withOwnKey(Q request) {
-        if (request instanceof RevokeSessionsRequest revoke && !revoke.hasRequestId()) {
+        boolean isAlone = request instanceof RevokeSessionsRequest || request instanceof UploadContactsRequest;
+        if (isAlone && !hasRequestId(request)) {
             ByteString key = ByteString.copyFromUtf8(UUID.randomUUID().toString());
-            return (Q) revoke.toBuilder()
-                    .setRequestId(RequestId.newBuilder().setIdempotencyKey(key))
-                    .build();
+            RequestId requestId = RequestId.newBuilder().setIdempotencyKey(key).build();
+            FieldDescriptor field = request.getDescriptorForType().findFieldByName("request_id");
+            return (Q) request.toBuilder().setField(field, requestId).build();
         }
         return request;
     }

@@ -10,6 +10,7 @@ import com.google.rpc.ErrorInfo;
 import dev.kvraft.v1.KvServiceGrpc.KvServiceImplBase;
 import dev.kvraft.v1.PutRequest;
 import dev.kvraft.v1.PutResponse;
+import dev.kvraft.v1.UploadContactsRequest;
 import io.grpc.Grpc;
 import io.grpc.InsecureServerCredentials;
 import io.grpc.Server;
@@ -44,6 +45,13 @@ class AttemptsTest {
                             : Status.UNAVAILABLE.asException());
             wasCalled = true;
         }
+    }
+
+    @Test
+    void uploadOfContactsGetsAnIdempotencyKey() {
+        UploadContactsRequest keyed = Attempts.withOwnKey(UploadContactsRequest.getDefaultInstance());
+        assertTrue(keyed.getRequestId().getIdempotencyKey().size() >= 16);
+        assertEquals(keyed, Attempts.withOwnKey(keyed));
     }
 
     @Test
