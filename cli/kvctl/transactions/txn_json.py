@@ -73,6 +73,12 @@ class _Object:
             raise self.error(name, "is not a number from 0 to 2**64-1")
         return value
 
+    def seconds(self, name: str) -> float | None:
+        """Returns a whole or fractional number, or None if the field is absent."""
+        if not self.has(name):
+            return None
+        return self.take(name, float, 0.0) if type(self._fields[name]) is float else self.number(name)
+
     def has(self, name: str) -> bool:
         return name in self._fields
 
@@ -176,7 +182,7 @@ def _put(fields: _Object) -> Put:
     if value is None:
         raise fields.error("value", "is missing")
     lease_id, prints_previous = fields.number("lease_id"), fields.take("print_previous", bool, False)
-    ttl_s = fields.number("ttl_s") if fields.has("ttl_s") else None
+    ttl_s = fields.seconds("ttl_s")
     keeps_expiry = fields.take("keep_expiry", bool, False)
     try:
         return Put(key, value, lease_id, prints_previous, ttl_s, keeps_expiry)

@@ -12,6 +12,7 @@ import pytest
 from click.testing import CliRunner, Result
 
 from kvctl.root import kvctl
+from kvctl.transactions.txn_json import parse_json
 from tests.support.fakes.machine_server import MachineServer
 
 Run = Callable[..., Result]
@@ -301,3 +302,9 @@ def test_the_documented_transactions_are_understood(run: Run) -> None:
     assert run("txn", stdin=text.replace("$lease", "17")).exit_code == 1
     (document,) = _documented("json")
     assert run("txn", "--json", stdin=document).exit_code == 1
+
+
+@pytest.mark.parametrize("ttl_s", [30, 0.5])
+def test_a_json_put_takes_a_whole_or_fractional_ttl(ttl_s: float) -> None:
+    txn = parse_json(json.dumps({"success": [{"put": {"key": "k", "value": "v", "ttl_s": ttl_s}}]}))
+    assert txn.success[0].ttl_s == ttl_s
