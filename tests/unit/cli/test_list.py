@@ -43,6 +43,7 @@ def test_ls_prints_one_json_object_per_line(run: Run) -> None:
         "mod_revision": 6,
         "version": 1,
         "lease_id": 0,
+        "expire_time": None,
     }
     alone = json.loads(run("ls", "a/", "--limit", "1", "--keys-only", "-o", "json").stdout)
     assert "value" not in alone

@@ -213,7 +213,7 @@ def test_unencodable_argument_raises_value_error(method: Found, name: str, hint:
     call = method.of(PLAIN)
     values: dict[Any, list[Any]] = {
         str: ["half \ud83d", b"\xff"],
-        int: [-1, 1 << 64],
+        int: [-(1 << 63) - 1, 1 << 63] if name == "delta" else [-1, 1 << 64],
         float: [float("nan"), float("-inf" if name == "wait_s" else "inf")],
         Sequence[str]: [["\udc00"]],
         Sequence[int]: [[-1], [1 << 64]],
