@@ -444,20 +444,24 @@ OPERATIONS ?= put get send
 CALLERS ?= 1 64 256 1000
 
 .PHONY: bench-peers
-bench-peers: install $(PEERS)/generator ## Compare with etcd and JetStream (SUITE=core, or e.g. CONTENDERS="etcd unary" OPERATIONS=put CALLERS=64 RUNS=5 SECONDS_EACH=2 BEFORE=path/to/older/kvraft)
-	@PATH=$(PEERS_PATH):$$PATH $(BIN)/python -m bench.peers \
+bench-peers: install $(PEERS)/generator $(PEERS)/.installed-redis ## Compare with etcd, JetStream and Redis (SUITE=core, or e.g. CONTENDERS="etcd unary" OPERATIONS=put CALLERS=64 RUNS=5 SECONDS_EACH=2 BEFORE=path/to/older/kvraft)
+	@PATH=$(PEERS_PATH):$(PEERS_PATH)/redis/bin:$$PATH $(BIN)/python -m bench.peers \
 		--runs=$(RUNS) --seconds=$(SECONDS_EACH) $(OPERATIONS:%=--operation=%) $(CALLERS:%=--callers=%) $(BEFORE:%=--before=%) \
 		$(SUITE:%=--suite=%) $(CONTENDERS:%=--contender=%) $(CONNECTIONS:%=--connections=%)
 
 # Dependencies of `make bench-chat`. Centrifugo is not in go.mod, which keeps its dependencies out of the generator's build.
 CENTRIFUGO := github.com/centrifugal/centrifugo/v6@v6.9.1
 
-$(PEERS)/.installed-chat: $(GENERATOR)/go.mod
-	@echo "building Centrifugo, and installing Redis ..."
+$(PEERS)/.installed-chat: $(GENERATOR)/go.mod $(PEERS)/.installed-redis
+	@echo "building Centrifugo ..."
 	@GOBIN=$(PEERS_PATH) go install $(CENTRIFUGO)
+	@touch $@
+
+$(PEERS)/.installed-redis: | $(VENV)/.installed
+	@echo "installing Redis ..."
 	@! command -v micromamba > /dev/null || \
 		micromamba create --yes --quiet --prefix $(PEERS_PATH)/redis --channel conda-forge redis-server
-	@touch $@
+	@mkdir -p $(@D) && touch $@
 
 $(PEERS)/.installed-ejabberd: | $(VENV)/.installed
 	@echo "unpacking Debian's ejabberd and PostgreSQL ..."

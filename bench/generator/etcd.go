@@ -40,6 +40,8 @@ func connectEtcd(ctx context.Context, w work) (target, error) {
 func overEtcd(client *clientv3.Client, w work) (call, error) {
 	value := string(w.value)
 	switch w.operation {
+	case "login", "resume":
+		return w.etcdSessions(client)
 	case "put":
 		return func(ctx context.Context, number uint64) error {
 			_, err := client.Put(ctx, keyOf(number), value)

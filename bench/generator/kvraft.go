@@ -44,7 +44,14 @@ func (w *work) toKvraft(ctx context.Context, open func(leader string) (grpc.Clie
 
 func (w *work) over(connection grpc.ClientConnInterface) (call, error) {
 	kv, messages := pb.NewKvServiceClient(connection), pb.NewMessageServiceClient(connection)
+	if w.operation == "login" || w.operation == "resume" {
+		return w.kvraftSessions(kv)
+	}
 	calls := map[string]call{
+		"increment": func(ctx context.Context, _ uint64) error {
+			_, err := kv.Increment(ctx, &pb.IncrementRequest{Key: []byte(counterKey)})
+			return err
+		},
 		"put": func(ctx context.Context, number uint64) error {
 			_, err := kv.Put(ctx, w.put(number))
 			return err

@@ -24,7 +24,7 @@ import (
 type work struct {
 	// Client address of each node.
 	endpoints []string
-	// "put", "get" or "send".
+	// What each call does, such as "put".
 	operation string
 	callers   int
 	value     []byte
@@ -52,6 +52,7 @@ var systems = map[string]func(context.Context, work) (target, error){
 	"jetstream":       connectJetStream,
 	"kvraft":          connectKvraft,
 	"kvraft-pipeline": connectPipeline,
+	"redis":           connectRedis,
 }
 
 var (
@@ -64,7 +65,7 @@ func parseFlags() work {
 	w := work{run: rand.Text()[:10]}
 	endpoints := flag.String("endpoints", "", "comma-separated host:port of each node")
 	valueBytes := flag.Int("value-bytes", 256, "size of values and messages")
-	flag.StringVar(&w.operation, "operation", "put", "put, get or send")
+	flag.StringVar(&w.operation, "operation", "put", "put, get, send, increment, login or resume")
 	flag.IntVar(&w.callers, "callers", 64, "number of concurrent callers")
 	flag.Uint64Var(&w.mailboxes, "mailboxes", 1, "number of mailboxes")
 	flag.StringVar(&w.security.caFile, "ca-file", "", "CA certificate that verifies kvraft's nodes; enables TLS")

@@ -8,6 +8,9 @@ import (
 // Keys is how many are written, and read: the first second of puts has written them all.
 const keys = 1_000
 
+// CounterKey is what all callers increment.
+const counterKey = "counter"
+
 var errNoValue = errors.New("the key has no value: put first")
 
 // KeyOf returns the key of an operation.

@@ -1,4 +1,4 @@
-"""Compares kvraft with etcd and JetStream: `make bench-peers`.
+"""Compares kvraft with etcd, JetStream and Redis: `make bench-peers`.
 
     contenders  the systems and clients that are compared, and their guarantees; read this first
     workloads   the operations and concurrency levels, and the `core` suite
@@ -6,7 +6,7 @@
     results     the measurements and their file
     report      tables
     system      a three-node cluster of any system
-    etcd, jetstream, kvraft    start each system
+    etcd, jetstream, redis, kvraft    start each system
 
 The nodes and the load generator share one machine, and systems are idle while another is measured. One Go
 program (`bench/generator`) drives every system through its usual Go client. Each round starts with a

@@ -73,7 +73,7 @@ class Bench:
         if contender.key in self._warm:
             return
         nodes = self._running[system]
-        workload = Workload("put" if "put" in contender.operations else "send", 64)
+        workload = Workload(contender.operations[0], 64)
         for seconds in (1.0, 2.0, 4.0):
             if measure(nodes, contender.command(nodes, workload, seconds)).measured.operations >= KEYS:
                 break

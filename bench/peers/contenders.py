@@ -10,12 +10,11 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 
 from bench.load import PAYLOAD_BYTES
-from bench.peers import etcd, jetstream, kvraft
+from bench.peers import etcd, jetstream, kvraft, redis
 from bench.peers.system import Nodes, System
-from bench.peers.workloads import Workload
+from bench.peers.workloads import BASIC, ON_SESSIONS, OPERATIONS, Workload
 
 _KEYS = ("put", "get")
-_ALL = ("put", "get", "send")
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -49,7 +48,10 @@ def _load(system: str) -> Sequence[str]:
 
 
 CONTENDERS = (
-    Contender(key="etcd", name="etcd", system=etcd.ETCD, load=_load("etcd"), operations=_KEYS),
+    Contender(
+        key="etcd", name="etcd", system=etcd.ETCD, load=_load("etcd"), operations=(*_KEYS, *ON_SESSIONS)
+    ),
+    Contender(key="redis", name="Redis", system=redis.REDIS, load=_load("redis"), operations=("increment",)),
     Contender(
         key="jetstream",
         name="JetStream",
@@ -62,14 +64,14 @@ CONTENDERS = (
         name="kvraft, generated client",
         system=kvraft.KVRAFT,
         load=_load("kvraft"),
-        operations=_ALL,
+        operations=OPERATIONS,
     ),
     Contender(
         key="secure",
         name="kvraft, generated client, mTLS and RBAC",
         system=kvraft.SECURED,
         load=_load("kvraft"),
-        operations=_ALL,
+        operations=OPERATIONS,
     ),
     Contender(
         key="lease",
@@ -83,14 +85,14 @@ CONTENDERS = (
         name="kvraft, generated client, grpcio transport",
         system=kvraft.ON_GRPCIO,
         load=_load("kvraft"),
-        operations=_ALL,
+        operations=OPERATIONS,
     ),
     Contender(
         key="go",
         name="kvraft, Go library",
         system=kvraft.KVRAFT,
         load=_load("kvraft-pipeline"),
-        operations=_ALL,
+        operations=OPERATIONS,
     ),
 )
 """In the table of a workload, ratios refer to the first contender."""
@@ -100,7 +102,7 @@ def before(program: str) -> list[Contender]:
     """Returns the contenders for another version of kvraft, given its `kvraft` command."""
     plain, secured = kvraft.before(program), kvraft.before(program, is_secured=True)
     return [
-        Contender(key=key, name=f"before, {way}", system=system, load=_load(load), operations=_ALL)
+        Contender(key=key, name=f"before, {way}", system=system, load=_load(load), operations=BASIC)
         for key, way, system, load in (
             ("before-unary", "generated client", plain, "kvraft"),
             ("before-secure", "generated client, mTLS and RBAC", secured, "kvraft"),
@@ -114,11 +116,11 @@ KEYS = tuple(_NAMES)
 PAIRS = tuple(
     (_NAMES[key], _NAMES[reference])
     for key, references in {
-        "unary": ("etcd", "jetstream", "grpcio", "before-unary"),
+        "unary": ("etcd", "jetstream", "redis", "grpcio", "before-unary"),
         "secure": ("unary", "before-secure"),
         "lease": ("etcd", "unary"),
         "grpcio": ("etcd", "jetstream"),
-        "go": ("etcd", "jetstream", "before-go"),
+        "go": ("etcd", "jetstream", "redis", "before-go"),
     }.items()
     for reference in references
 )

@@ -6,7 +6,10 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from itertools import product
 
-OPERATIONS = ("put", "get", "send")
+BASIC = ("put", "get", "send")
+ON_SESSIONS = ("login", "resume")
+"""Creates a web session; reads and renews one."""
+OPERATIONS = (*BASIC, "increment", *ON_SESSIONS)
 
 
 @dataclass(frozen=True, slots=True, order=True)
@@ -37,9 +40,11 @@ def core_suite() -> Iterator[tuple[Workload, Sequence[str]]]:
     """Yields the workloads behind the published figures, each with the keys of its contenders."""
     direct = ("etcd", "jetstream", "unary", "before-unary")
     loaded = (*direct, "secure", "lease", "go", "before-go")
-    for operation in OPERATIONS:
+    for operation in BASIC:
         if operation != "send":
             yield Workload(operation, 1), (*direct, "secure", "before-secure", "lease")
         yield Workload(operation, 64), (*loaded, "grpcio")
         yield Workload(operation, 64, connections=64), direct
         yield Workload(operation, 1_000), loaded
+    for operation in ("increment", *ON_SESSIONS):
+        yield Workload(operation, 64), ("etcd", "redis", "unary", "go")
