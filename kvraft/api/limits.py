@@ -143,6 +143,20 @@ QUEUE_MESSAGES_MAX = 10_000
 """Maximum messages in a device's queue."""
 QUEUE_BYTES_MAX = 64 << 20
 """Maximum size of a device's queue."""
+BACKLOG_JOBS_DEFAULT = 1_000_000
+"""Maximum jobs in a queue, unless the operator sets another number."""
+BACKLOG_JOBS_MIN = 1_000
+"""The lowest number that `kvctl quota set --backlog` accepts."""
+BACKLOG_JOBS_MAX = 5_000_000
+"""The highest such number."""
+BACKLOG_BYTES_MAX = 2 << 30
+"""Maximum size of the jobs in a queue."""
+LEASED_MESSAGES_MAX = 256
+"""Maximum messages in one lease."""
+MESSAGE_LEASE_MS_DEFAULT = 30_000
+"""Default duration of a lease on messages."""
+MESSAGE_LEASE_S_MAX = 3_600
+"""Maximum duration of a lease on messages, until it is extended."""
 ABSENT_AFTER_MS_MAX = 30 * DAY_MS
 """The longest inactivity that `kvctl quota set --absent-after` accepts."""
 QUEUE_UNCOUNTED_MESSAGES_MAX = 256

@@ -524,9 +524,17 @@ class Reason(ReasonRow):
     QUEUE_FULL = _row(
         "RESOURCE_EXHAUSTED",
         f"all recipient queues are full ({limits.QUEUE_MESSAGES_MAX:,} messages or "
-        f"{limits.QUEUE_BYTES_MAX >> 20} MiB each), or the sender or group has used up its share of them",
+        f"{limits.QUEUE_BYTES_MAX >> 20} MiB each), the sender or group has used up its share of them, "
+        "or their backlog of jobs is at its limit",
         "retry after the recipient has acknowledged messages",
         number=51,
+    )
+    BACKLOG_TOO_LARGE = _row(
+        "FAILED_PRECONDITION",
+        f"the write would remove more than {limits.QUEUE_MESSAGES_MAX:,} jobs or "
+        f"{limits.QUEUE_BYTES_MAX >> 20} MiB at once",
+        "acknowledge fewer at a time, or purge the queue and retry when it is empty",
+        number=160,
     )
     SEQ_NOT_GIVEN = _row(
         "INVALID_ARGUMENT", "the acknowledged sequence number has not been assigned yet", number=52

@@ -88,6 +88,8 @@ from kvraft.client.messaging.reactions import ReactionPage as ReactionPage
 from kvraft.client.messaging.reactions import Reactions as Reactions
 from kvraft.client.messaging.receiver import ReceivedMessage as ReceivedMessage
 from kvraft.client.messaging.receiver import Receiver as Receiver
+from kvraft.client.messaging.worker import Job as Job
+from kvraft.client.messaging.worker import Worker as Worker
 from kvraft.client.rates import Rates as Rates
 from kvraft.client.recipes.barrier import Barrier as Barrier
 from kvraft.client.recipes.election import Election as Election
@@ -110,6 +112,8 @@ from kvraft.client.sync.iterating import SyncIterator as SyncIterator
 from kvraft.client.sync.lease import SyncHeldLease as SyncHeldLease
 from kvraft.client.sync.messages import SyncReceivedMessage as SyncReceivedMessage
 from kvraft.client.sync.messages import SyncReceiver as SyncReceiver
+from kvraft.client.sync.worker import SyncJob as SyncJob
+from kvraft.client.sync.worker import SyncWorker as SyncWorker
 from kvraft.client.sync.recipes import SyncBarrier as SyncBarrier
 from kvraft.client.sync.recipes import SyncElection as SyncElection
 from kvraft.client.sync.recipes import SyncLeadership as SyncLeadership
@@ -422,6 +426,7 @@ __all__ = [
     "InternalError",
     "InvalidArgument",
     "Issuer",
+    "Job",
     "KEEP",
     "Keep",
     "KeepAliveResult",
@@ -562,6 +567,7 @@ __all__ = [
     "SyncGateway",
     "SyncHeldLease",
     "SyncIterator",
+    "SyncJob",
     "SyncLeadership",
     "SyncLock",
     "SyncPresenceWatch",
@@ -569,6 +575,7 @@ __all__ = [
     "SyncReceiver",
     "SyncSessionWatch",
     "SyncWatch",
+    "SyncWorker",
     "SynchronizeRequired",
     "SynchronizeResult",
     "TakePrekeysResult",
@@ -602,5 +609,6 @@ __all__ = [
     "Users",
     "Watch",
     "WhoAmIResult",
+    "Worker",
     "user_id_of",
 ]

@@ -5,6 +5,7 @@ errors."""
 from __future__ import annotations
 
 import asyncio
+import secrets
 import time
 from collections.abc import Awaitable, Callable, Hashable, Mapping
 from dataclasses import dataclass, field
@@ -176,10 +177,14 @@ class GatewayCall:
 
     def invoke(self, request: Message) -> Awaitable[Message]:
         """Sends the request to the cluster."""
+        if type(request) is message_pb2.LeaseMessagesRequest and not request.HasField("request_id"):
+            request.request_id.idempotency_key = secrets.token_bytes(16)  # makes it safe to retry
         if is_long_poll(request):
             self._slot.release()
             return self._long_poll(request)
-        if type(request) is message_pb2.AcknowledgeMessagesRequest and not request.epoch:
+        if type(request) is message_pb2.AcknowledgeMessagesRequest and not (
+            request.epoch or request.lease_revision
+        ):
             return reader_epochs.acknowledge(self.caller, request, self.left_s)
         if type(request) in CHECKED and (hook := self._shared.hook_for(self.token)) is not None:
             return self._call_if_allowed(hook, request)
@@ -221,7 +226,7 @@ class GatewayCall:
             return push_pb2.LeasePushEntriesResponse()  # the worker asks another gateway
         if type(request) is change_pb2.LeaseChangesRequest:
             return change_pb2.LeaseChangesResponse()
-        request.ClearField("wait")
+        request.ClearField("wait")  # a lease with a request ID returns what the canceled call has leased
         return await self.caller.call(request, self.timeout_s)
 
     def _limit(self, write_bytes_max: int) -> int:

@@ -32,6 +32,9 @@ http:
     - {selector: kvraft.v1.MessageService.DeleteMessage, post: "/v1/messages:delete", body: "*"}
     - selector: kvraft.v1.MessageService.PullMessages
       get: "/v1/users/{user_id}/devices/{device_id}/messages"
+    - selector: kvraft.v1.MessageService.LeaseMessages
+      post: "/v1/users/{user_id}/devices/{device_id}/messages:lease"
+      body: "*"
     - selector: kvraft.v1.MessageService.AcknowledgeMessages
       post: "/v1/users/{user_id}/devices/{device_id}/messages:acknowledge"
       body: "*"

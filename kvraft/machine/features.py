@@ -205,3 +205,5 @@ CONTACT_UPLOADS = 9
 """An update that leaves a contact unchanged writes nothing, and devices learn of changes to the account."""
 BUDGETS = 9
 """Work counts the bytes that a command removes or replaces, and large deletions take several commands."""
+JOB_QUEUES = 9
+"""Workers can lease messages, and a service's jobs have their own limit."""

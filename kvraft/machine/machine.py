@@ -323,7 +323,7 @@ class Machine:
             return known
         done = self._dispatch(scanned, command, term)
         answer = done if isinstance(done, Answer) else (yield from done)
-        if _has_failed(answer, Reason.ERASURE_IN_PROGRESS):
+        if _has_failed(answer, Reason.ERASURE_IN_PROGRESS) or _is_empty_lease(answer):
             return answer
         if command.client_id:
             self._clients.remember(command, fingerprint, answer)
@@ -461,7 +461,8 @@ class Machine:
             return known
         done = self._execute_owned(command, term)
         answer = done if isinstance(done, Answer) else (yield from done)
-        if not _has_failed(answer, Reason.SHARD_MOVING, Reason.ERASURE_IN_PROGRESS):
+        is_refused = _has_failed(answer, Reason.SHARD_MOVING, Reason.ERASURE_IN_PROGRESS)
+        if not (is_refused or _is_empty_lease(answer)):
             record.remember(answer)
         return answer
 
@@ -643,6 +644,14 @@ class Machine:
 def _has_failed(answer: Answer, *reasons: Reason) -> bool:
     """Tests for refusals that are not stored, because a retry with the same ID can succeed."""
     return isinstance(answer.result, Failed) and answer.result.reason in reasons
+
+
+def _is_empty_lease(answer: Answer) -> bool:
+    """Tests for a lease without messages. It is not stored, because a long poll repeats it with one ID."""
+    result = answer.result
+    if not isinstance(result, UserDataResult) or result.kind != "lease_messages":
+        return False
+    return not getattr(result.response, "seqs", None)
 
 
 def _channel_command(command: cell_pb2.CellCommand) -> Delivery | Confirmation | None:

@@ -60,6 +60,7 @@ _WAIT_S_MAX = 3_600.0
 _WAIT_PRECISION_S = 0.1
 _LONG_POLLS = (
     message_pb2.PullMessagesRequest,
+    message_pb2.LeaseMessagesRequest,
     push_pb2.LeasePushEntriesRequest,
     change_pb2.LeaseChangesRequest,
 )
@@ -374,13 +375,14 @@ async def _long_poll(
     failover: Failover,
     method: Method[Message],
     request: message_pb2.PullMessagesRequest
+    | message_pb2.LeaseMessagesRequest
     | push_pb2.LeasePushEntriesRequest
     | change_pb2.LeaseChangesRequest,
     deadline_s: float | None,
 ) -> Message:
-    """Pulls messages or leases from a feed. The wait adds to the gateway's timeout, but not to `deadline_s`,
-    which a caller has set. After a failover only the rest of the wait remains. Entries that a lost attempt
-    has leased return to the feed automatically. Raises KvraftError."""
+    """Pulls or leases messages, or leases from a feed. The wait adds to the gateway's timeout, but not to
+    `deadline_s`, which a caller has set. After a failover only the rest of the wait remains. Entries that a
+    lost attempt has leased return to the feed automatically. Raises KvraftError."""
     is_deduplicated = isinstance(request, push_pb2.LeasePushEntriesRequest) and request.HasField("request_id")
     clock = asyncio.get_running_loop().time
     # The node rejects a wait that is out of range.

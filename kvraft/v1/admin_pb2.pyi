@@ -85,7 +85,7 @@ class GetQuotasRequest(_message.Message):
     def __init__(self) -> None: ...
 
 class GetQuotasResponse(_message.Message):
-    __slots__ = ("header", "quotas", "defaults", "evict_reactions", "absent_after", "evict_history", "history_retention")
+    __slots__ = ("header", "quotas", "defaults", "evict_reactions", "absent_after", "evict_history", "history_retention", "backlog_jobs")
     HEADER_FIELD_NUMBER: _ClassVar[int]
     QUOTAS_FIELD_NUMBER: _ClassVar[int]
     DEFAULTS_FIELD_NUMBER: _ClassVar[int]
@@ -93,6 +93,7 @@ class GetQuotasResponse(_message.Message):
     ABSENT_AFTER_FIELD_NUMBER: _ClassVar[int]
     EVICT_HISTORY_FIELD_NUMBER: _ClassVar[int]
     HISTORY_RETENTION_FIELD_NUMBER: _ClassVar[int]
+    BACKLOG_JOBS_FIELD_NUMBER: _ClassVar[int]
     header: _common_pb2.ResponseHeader
     quotas: Quotas
     defaults: Quotas
@@ -100,10 +101,11 @@ class GetQuotasResponse(_message.Message):
     absent_after: _duration_pb2.Duration
     evict_history: bool
     history_retention: _common_pb2.Retention
-    def __init__(self, header: _Optional[_Union[_common_pb2.ResponseHeader, _Mapping]] = ..., quotas: _Optional[_Union[Quotas, _Mapping]] = ..., defaults: _Optional[_Union[Quotas, _Mapping]] = ..., evict_reactions: _Optional[bool] = ..., absent_after: _Optional[_Union[datetime.timedelta, _duration_pb2.Duration, _Mapping]] = ..., evict_history: _Optional[bool] = ..., history_retention: _Optional[_Union[_common_pb2.Retention, _Mapping]] = ...) -> None: ...
+    backlog_jobs: int
+    def __init__(self, header: _Optional[_Union[_common_pb2.ResponseHeader, _Mapping]] = ..., quotas: _Optional[_Union[Quotas, _Mapping]] = ..., defaults: _Optional[_Union[Quotas, _Mapping]] = ..., evict_reactions: _Optional[bool] = ..., absent_after: _Optional[_Union[datetime.timedelta, _duration_pb2.Duration, _Mapping]] = ..., evict_history: _Optional[bool] = ..., history_retention: _Optional[_Union[_common_pb2.Retention, _Mapping]] = ..., backlog_jobs: _Optional[int] = ...) -> None: ...
 
 class UpdateQuotasRequest(_message.Message):
-    __slots__ = ("quotas", "update_mask", "request_id", "evict_reactions", "absent_after", "evict_history", "history_retention")
+    __slots__ = ("quotas", "update_mask", "request_id", "evict_reactions", "absent_after", "evict_history", "history_retention", "backlog_jobs")
     QUOTAS_FIELD_NUMBER: _ClassVar[int]
     UPDATE_MASK_FIELD_NUMBER: _ClassVar[int]
     REQUEST_ID_FIELD_NUMBER: _ClassVar[int]
@@ -111,6 +113,7 @@ class UpdateQuotasRequest(_message.Message):
     ABSENT_AFTER_FIELD_NUMBER: _ClassVar[int]
     EVICT_HISTORY_FIELD_NUMBER: _ClassVar[int]
     HISTORY_RETENTION_FIELD_NUMBER: _ClassVar[int]
+    BACKLOG_JOBS_FIELD_NUMBER: _ClassVar[int]
     quotas: Quotas
     update_mask: _field_mask_pb2.FieldMask
     request_id: _common_pb2.RequestId
@@ -118,23 +121,26 @@ class UpdateQuotasRequest(_message.Message):
     absent_after: _duration_pb2.Duration
     evict_history: bool
     history_retention: _common_pb2.Retention
-    def __init__(self, quotas: _Optional[_Union[Quotas, _Mapping]] = ..., update_mask: _Optional[_Union[_field_mask_pb2.FieldMask, _Mapping]] = ..., request_id: _Optional[_Union[_common_pb2.RequestId, _Mapping]] = ..., evict_reactions: _Optional[bool] = ..., absent_after: _Optional[_Union[datetime.timedelta, _duration_pb2.Duration, _Mapping]] = ..., evict_history: _Optional[bool] = ..., history_retention: _Optional[_Union[_common_pb2.Retention, _Mapping]] = ...) -> None: ...
+    backlog_jobs: int
+    def __init__(self, quotas: _Optional[_Union[Quotas, _Mapping]] = ..., update_mask: _Optional[_Union[_field_mask_pb2.FieldMask, _Mapping]] = ..., request_id: _Optional[_Union[_common_pb2.RequestId, _Mapping]] = ..., evict_reactions: _Optional[bool] = ..., absent_after: _Optional[_Union[datetime.timedelta, _duration_pb2.Duration, _Mapping]] = ..., evict_history: _Optional[bool] = ..., history_retention: _Optional[_Union[_common_pb2.Retention, _Mapping]] = ..., backlog_jobs: _Optional[int] = ...) -> None: ...
 
 class UpdateQuotasResponse(_message.Message):
-    __slots__ = ("header", "quotas", "evict_reactions", "absent_after", "evict_history", "history_retention")
+    __slots__ = ("header", "quotas", "evict_reactions", "absent_after", "evict_history", "history_retention", "backlog_jobs")
     HEADER_FIELD_NUMBER: _ClassVar[int]
     QUOTAS_FIELD_NUMBER: _ClassVar[int]
     EVICT_REACTIONS_FIELD_NUMBER: _ClassVar[int]
     ABSENT_AFTER_FIELD_NUMBER: _ClassVar[int]
     EVICT_HISTORY_FIELD_NUMBER: _ClassVar[int]
     HISTORY_RETENTION_FIELD_NUMBER: _ClassVar[int]
+    BACKLOG_JOBS_FIELD_NUMBER: _ClassVar[int]
     header: _common_pb2.ResponseHeader
     quotas: Quotas
     evict_reactions: bool
     absent_after: _duration_pb2.Duration
     evict_history: bool
     history_retention: _common_pb2.Retention
-    def __init__(self, header: _Optional[_Union[_common_pb2.ResponseHeader, _Mapping]] = ..., quotas: _Optional[_Union[Quotas, _Mapping]] = ..., evict_reactions: _Optional[bool] = ..., absent_after: _Optional[_Union[datetime.timedelta, _duration_pb2.Duration, _Mapping]] = ..., evict_history: _Optional[bool] = ..., history_retention: _Optional[_Union[_common_pb2.Retention, _Mapping]] = ...) -> None: ...
+    backlog_jobs: int
+    def __init__(self, header: _Optional[_Union[_common_pb2.ResponseHeader, _Mapping]] = ..., quotas: _Optional[_Union[Quotas, _Mapping]] = ..., evict_reactions: _Optional[bool] = ..., absent_after: _Optional[_Union[datetime.timedelta, _duration_pb2.Duration, _Mapping]] = ..., evict_history: _Optional[bool] = ..., history_retention: _Optional[_Union[_common_pb2.Retention, _Mapping]] = ..., backlog_jobs: _Optional[int] = ...) -> None: ...
 
 class GetLifetimePolicyRequest(_message.Message):
     __slots__ = ()

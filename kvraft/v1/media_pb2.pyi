@@ -41,6 +41,10 @@ from kvraft.v1.message_pb2 import Delivery as Delivery
 from kvraft.v1.message_pb2 import Unread as Unread
 from kvraft.v1.message_pb2 import PullMessagesRequest as PullMessagesRequest
 from kvraft.v1.message_pb2 import PullMessagesResponse as PullMessagesResponse
+from kvraft.v1.message_pb2 import LeaseMessagesRequest as LeaseMessagesRequest
+from kvraft.v1.message_pb2 import LeaseMessagesResponse as LeaseMessagesResponse
+from kvraft.v1.message_pb2 import LeaseMessagesCommand as LeaseMessagesCommand
+from kvraft.v1.message_pb2 import LeaseMessagesResult as LeaseMessagesResult
 from kvraft.v1.message_pb2 import AcknowledgeMessagesRequest as AcknowledgeMessagesRequest
 from kvraft.v1.message_pb2 import AcknowledgeMessagesResponse as AcknowledgeMessagesResponse
 from kvraft.v1.message_pb2 import Queue as Queue

@@ -742,8 +742,74 @@ class PullMessagesResponse(_message.Message):
     more: bool
     def __init__(self, header: _Optional[_Union[_common_pb2.ResponseHeader, _Mapping]] = ..., deliveries: _Optional[_Iterable[_Union[Delivery, _Mapping]]] = ..., more: _Optional[bool] = ...) -> None: ...
 
+class LeaseMessagesRequest(_message.Message):
+    __slots__ = ("user_id", "device_id", "max_messages", "lease_duration", "wait", "previous_lease_revision", "seqs", "nacks", "request_id")
+    USER_ID_FIELD_NUMBER: _ClassVar[int]
+    DEVICE_ID_FIELD_NUMBER: _ClassVar[int]
+    MAX_MESSAGES_FIELD_NUMBER: _ClassVar[int]
+    LEASE_DURATION_FIELD_NUMBER: _ClassVar[int]
+    WAIT_FIELD_NUMBER: _ClassVar[int]
+    PREVIOUS_LEASE_REVISION_FIELD_NUMBER: _ClassVar[int]
+    SEQS_FIELD_NUMBER: _ClassVar[int]
+    NACKS_FIELD_NUMBER: _ClassVar[int]
+    REQUEST_ID_FIELD_NUMBER: _ClassVar[int]
+    user_id: str
+    device_id: str
+    max_messages: int
+    lease_duration: _duration_pb2.Duration
+    wait: _duration_pb2.Duration
+    previous_lease_revision: int
+    seqs: _containers.RepeatedScalarFieldContainer[int]
+    nacks: _containers.RepeatedCompositeFieldContainer[Nack]
+    request_id: _common_pb2.RequestId
+    def __init__(self, user_id: _Optional[str] = ..., device_id: _Optional[str] = ..., max_messages: _Optional[int] = ..., lease_duration: _Optional[_Union[datetime.timedelta, _duration_pb2.Duration, _Mapping]] = ..., wait: _Optional[_Union[datetime.timedelta, _duration_pb2.Duration, _Mapping]] = ..., previous_lease_revision: _Optional[int] = ..., seqs: _Optional[_Iterable[int]] = ..., nacks: _Optional[_Iterable[_Union[Nack, _Mapping]]] = ..., request_id: _Optional[_Union[_common_pb2.RequestId, _Mapping]] = ...) -> None: ...
+
+class LeaseMessagesResponse(_message.Message):
+    __slots__ = ("header", "deliveries", "lease_revision", "remaining", "lost_seqs", "ack_floor", "next_seq")
+    HEADER_FIELD_NUMBER: _ClassVar[int]
+    DELIVERIES_FIELD_NUMBER: _ClassVar[int]
+    LEASE_REVISION_FIELD_NUMBER: _ClassVar[int]
+    REMAINING_FIELD_NUMBER: _ClassVar[int]
+    LOST_SEQS_FIELD_NUMBER: _ClassVar[int]
+    ACK_FLOOR_FIELD_NUMBER: _ClassVar[int]
+    NEXT_SEQ_FIELD_NUMBER: _ClassVar[int]
+    header: _common_pb2.ResponseHeader
+    deliveries: _containers.RepeatedCompositeFieldContainer[Delivery]
+    lease_revision: int
+    remaining: _duration_pb2.Duration
+    lost_seqs: _containers.RepeatedScalarFieldContainer[int]
+    ack_floor: int
+    next_seq: int
+    def __init__(self, header: _Optional[_Union[_common_pb2.ResponseHeader, _Mapping]] = ..., deliveries: _Optional[_Iterable[_Union[Delivery, _Mapping]]] = ..., lease_revision: _Optional[int] = ..., remaining: _Optional[_Union[datetime.timedelta, _duration_pb2.Duration, _Mapping]] = ..., lost_seqs: _Optional[_Iterable[int]] = ..., ack_floor: _Optional[int] = ..., next_seq: _Optional[int] = ...) -> None: ...
+
+class LeaseMessagesCommand(_message.Message):
+    __slots__ = ("user_id", "device_id", "max_messages", "lease_ms", "previous_lease_revision", "seqs", "nacks")
+    USER_ID_FIELD_NUMBER: _ClassVar[int]
+    DEVICE_ID_FIELD_NUMBER: _ClassVar[int]
+    MAX_MESSAGES_FIELD_NUMBER: _ClassVar[int]
+    LEASE_MS_FIELD_NUMBER: _ClassVar[int]
+    PREVIOUS_LEASE_REVISION_FIELD_NUMBER: _ClassVar[int]
+    SEQS_FIELD_NUMBER: _ClassVar[int]
+    NACKS_FIELD_NUMBER: _ClassVar[int]
+    user_id: str
+    device_id: str
+    max_messages: int
+    lease_ms: int
+    previous_lease_revision: int
+    seqs: _containers.RepeatedScalarFieldContainer[int]
+    nacks: _containers.RepeatedCompositeFieldContainer[Nack]
+    def __init__(self, user_id: _Optional[str] = ..., device_id: _Optional[str] = ..., max_messages: _Optional[int] = ..., lease_ms: _Optional[int] = ..., previous_lease_revision: _Optional[int] = ..., seqs: _Optional[_Iterable[int]] = ..., nacks: _Optional[_Iterable[_Union[Nack, _Mapping]]] = ...) -> None: ...
+
+class LeaseMessagesResult(_message.Message):
+    __slots__ = ("seqs", "lost_seqs")
+    SEQS_FIELD_NUMBER: _ClassVar[int]
+    LOST_SEQS_FIELD_NUMBER: _ClassVar[int]
+    seqs: _containers.RepeatedScalarFieldContainer[int]
+    lost_seqs: _containers.RepeatedScalarFieldContainer[int]
+    def __init__(self, seqs: _Optional[_Iterable[int]] = ..., lost_seqs: _Optional[_Iterable[int]] = ...) -> None: ...
+
 class AcknowledgeMessagesRequest(_message.Message):
-    __slots__ = ("user_id", "device_id", "epoch", "through_seq", "seqs", "nacks", "request_id")
+    __slots__ = ("user_id", "device_id", "epoch", "through_seq", "seqs", "nacks", "request_id", "lease_revision", "extend_seqs", "lease_duration", "release_seqs")
     USER_ID_FIELD_NUMBER: _ClassVar[int]
     DEVICE_ID_FIELD_NUMBER: _ClassVar[int]
     EPOCH_FIELD_NUMBER: _ClassVar[int]
@@ -751,6 +817,10 @@ class AcknowledgeMessagesRequest(_message.Message):
     SEQS_FIELD_NUMBER: _ClassVar[int]
     NACKS_FIELD_NUMBER: _ClassVar[int]
     REQUEST_ID_FIELD_NUMBER: _ClassVar[int]
+    LEASE_REVISION_FIELD_NUMBER: _ClassVar[int]
+    EXTEND_SEQS_FIELD_NUMBER: _ClassVar[int]
+    LEASE_DURATION_FIELD_NUMBER: _ClassVar[int]
+    RELEASE_SEQS_FIELD_NUMBER: _ClassVar[int]
     user_id: str
     device_id: str
     epoch: int
@@ -758,19 +828,25 @@ class AcknowledgeMessagesRequest(_message.Message):
     seqs: _containers.RepeatedScalarFieldContainer[int]
     nacks: _containers.RepeatedCompositeFieldContainer[Nack]
     request_id: _common_pb2.RequestId
-    def __init__(self, user_id: _Optional[str] = ..., device_id: _Optional[str] = ..., epoch: _Optional[int] = ..., through_seq: _Optional[int] = ..., seqs: _Optional[_Iterable[int]] = ..., nacks: _Optional[_Iterable[_Union[Nack, _Mapping]]] = ..., request_id: _Optional[_Union[_common_pb2.RequestId, _Mapping]] = ...) -> None: ...
+    lease_revision: int
+    extend_seqs: _containers.RepeatedScalarFieldContainer[int]
+    lease_duration: _duration_pb2.Duration
+    release_seqs: _containers.RepeatedScalarFieldContainer[int]
+    def __init__(self, user_id: _Optional[str] = ..., device_id: _Optional[str] = ..., epoch: _Optional[int] = ..., through_seq: _Optional[int] = ..., seqs: _Optional[_Iterable[int]] = ..., nacks: _Optional[_Iterable[_Union[Nack, _Mapping]]] = ..., request_id: _Optional[_Union[_common_pb2.RequestId, _Mapping]] = ..., lease_revision: _Optional[int] = ..., extend_seqs: _Optional[_Iterable[int]] = ..., lease_duration: _Optional[_Union[datetime.timedelta, _duration_pb2.Duration, _Mapping]] = ..., release_seqs: _Optional[_Iterable[int]] = ...) -> None: ...
 
 class AcknowledgeMessagesResponse(_message.Message):
-    __slots__ = ("header", "acknowledged", "ack_floor", "dead")
+    __slots__ = ("header", "acknowledged", "ack_floor", "dead", "lost_seqs")
     HEADER_FIELD_NUMBER: _ClassVar[int]
     ACKNOWLEDGED_FIELD_NUMBER: _ClassVar[int]
     ACK_FLOOR_FIELD_NUMBER: _ClassVar[int]
     DEAD_FIELD_NUMBER: _ClassVar[int]
+    LOST_SEQS_FIELD_NUMBER: _ClassVar[int]
     header: _common_pb2.ResponseHeader
     acknowledged: int
     ack_floor: int
     dead: int
-    def __init__(self, header: _Optional[_Union[_common_pb2.ResponseHeader, _Mapping]] = ..., acknowledged: _Optional[int] = ..., ack_floor: _Optional[int] = ..., dead: _Optional[int] = ...) -> None: ...
+    lost_seqs: _containers.RepeatedScalarFieldContainer[int]
+    def __init__(self, header: _Optional[_Union[_common_pb2.ResponseHeader, _Mapping]] = ..., acknowledged: _Optional[int] = ..., ack_floor: _Optional[int] = ..., dead: _Optional[int] = ..., lost_seqs: _Optional[_Iterable[int]] = ...) -> None: ...
 
 class Queue(_message.Message):
     __slots__ = ("user_id", "device_id", "next_seq", "ack_floor", "live", "live_bytes", "acked", "expired", "collapsed", "dead", "purged", "scheduled", "dead_letters", "attempts", "skipped", "dropped")

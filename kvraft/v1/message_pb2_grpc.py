@@ -49,6 +49,11 @@ class MessageServiceStub:
                 request_serializer=kvraft_dot_v1_dot_message__pb2.PullMessagesRequest.SerializeToString,
                 response_deserializer=kvraft_dot_v1_dot_message__pb2.PullMessagesResponse.FromString,
                 _registered_method=True)
+        self.LeaseMessages = channel.unary_unary(
+                '/kvraft.v1.MessageService/LeaseMessages',
+                request_serializer=kvraft_dot_v1_dot_message__pb2.LeaseMessagesRequest.SerializeToString,
+                response_deserializer=kvraft_dot_v1_dot_message__pb2.LeaseMessagesResponse.FromString,
+                _registered_method=True)
         self.AcknowledgeMessages = channel.unary_unary(
                 '/kvraft.v1.MessageService/AcknowledgeMessages',
                 request_serializer=kvraft_dot_v1_dot_message__pb2.AcknowledgeMessagesRequest.SerializeToString,
@@ -184,10 +189,21 @@ class MessageServiceServicer:
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
+    def LeaseMessages(self, request, context):
+        """Leases the oldest available messages of a queue to one of several workers, with optional long
+        polling. No other worker gets them until the lease expires, which counts as a failed delivery.
+        A message whose lease has expired is then leased alone, so that it cannot fail others with it.
+        The call can first acknowledge the previous lease, which saves a round trip. While the device
+        has a session, returns ALREADY_EXISTS with reason SESSION_OPEN.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
     def AcknowledgeMessages(self, request, context):
-        """Acknowledges and deletes messages. Sequence numbers that are no longer queued are skipped. If
-        `epoch` does not match the device's session (0 if it has none), acknowledges nothing and
-        returns ABORTED with reason SESSION_SUPERSEDED.
+        """Acknowledges and deletes messages, or extends their lease. Sequence numbers that are no longer
+        queued are skipped. Without `lease_revision`, an `epoch` that does not match the device's session
+        (0 if it has none) acknowledges nothing and returns ABORTED with reason SESSION_SUPERSEDED.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -208,7 +224,9 @@ class MessageServiceServicer:
         raise NotImplementedError('Method not implemented!')
 
     def PurgeQueue(self, request, context):
-        """Deletes all messages in a queue, including scheduled ones. Dead letters are kept.
+        """Deletes all messages in a queue, including scheduled ones. Dead letters are kept. A backlog of more
+        than 10,000 jobs or 64 MiB is deleted in the background. It is no longer leased or pulled, but a
+        stream can receive it and GetQueue counts it until then.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -267,6 +285,11 @@ def add_MessageServiceServicer_to_server(servicer, server):
                     servicer.PullMessages,
                     request_deserializer=kvraft_dot_v1_dot_message__pb2.PullMessagesRequest.FromString,
                     response_serializer=kvraft_dot_v1_dot_message__pb2.PullMessagesResponse.SerializeToString,
+            ),
+            'LeaseMessages': grpc.unary_unary_rpc_method_handler(
+                    servicer.LeaseMessages,
+                    request_deserializer=kvraft_dot_v1_dot_message__pb2.LeaseMessagesRequest.FromString,
+                    response_serializer=kvraft_dot_v1_dot_message__pb2.LeaseMessagesResponse.SerializeToString,
             ),
             'AcknowledgeMessages': grpc.unary_unary_rpc_method_handler(
                     servicer.AcknowledgeMessages,
@@ -470,6 +493,33 @@ class MessageService:
             '/kvraft.v1.MessageService/PullMessages',
             kvraft_dot_v1_dot_message__pb2.PullMessagesRequest.SerializeToString,
             kvraft_dot_v1_dot_message__pb2.PullMessagesResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def LeaseMessages(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/kvraft.v1.MessageService/LeaseMessages',
+            kvraft_dot_v1_dot_message__pb2.LeaseMessagesRequest.SerializeToString,
+            kvraft_dot_v1_dot_message__pb2.LeaseMessagesResponse.FromString,
             options,
             channel_credentials,
             insecure,

@@ -42,7 +42,7 @@ async def send_to_full_queue(client: Client) -> str:
 
 async def refusal(client: Client, size: int, **options) -> str:
     try:
-        await client.messages.send("ann", to="full", payload=bytes(size), **options)
+        await client.messages.send("ann", to="full", payload=bytes(size), sender_device_id="phone", **options)
     except KvraftError as error:
         if error.reason != "QUEUE_FULL":
             raise

@@ -59,7 +59,7 @@ def _nodes() -> list[Row]:
             f"{views.VIEWS_MAX}",
             _OVERLOADED,
         ),
-        ("Waiting `PullMessages` calls", f"{queue_waiters.WAITERS_MAX:,}", _OVERLOADED),
+        ("Waiting `PullMessages` and `LeaseMessages` calls", f"{queue_waiters.WAITERS_MAX:,}", _OVERLOADED),
         ("Watched ranges", f"{NODE_WATCHES_MAX:,}", "`TOO_MANY_WATCHES`; `OVERLOADED` in `WatchSessions`"),
         ("Attached devices, on the leader", f"{delivery.NODE_ATTACHMENTS_MAX:,}", _OVERLOADED),
         ("Connections to the peer port", f"{channels.CONNECTIONS_MAX}", _CLOSED),

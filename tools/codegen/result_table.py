@@ -238,7 +238,7 @@ MODULES: dict[str, list[Entry]] = {
         Result("EditMessageResult"),
         Result("DeleteMessageResult"),
         Result("PullResult", "PullMessagesResponse"),
-        Result("AcknowledgeResult", "AcknowledgeMessagesResponse"),
+        Result("AcknowledgeResult", "AcknowledgeMessagesResponse", omit="lost_seqs"),
         Result("Queue", defaults_from="skipped", parameter="queue"),
         Result("QueueResult", "GetQueueResponse"),
         Result("QueuePage", "ListQueuesResponse", defaults_from="unavailable_cell_ids"),

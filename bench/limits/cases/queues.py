@@ -118,9 +118,18 @@ def _add_removals(state: State) -> None:
     users.add_whole_user(state)
 
 
+async def _lease(cell: Cell) -> None:
+    """Leases the most messages, and rejects them with the next lease."""
+    most = {**ANN_DEVICE, "max_messages": limits.LEASED_MESSAGES_MAX}
+    leased = await cell.call("LeaseMessages", **most)
+    nacks = [{"seq": each.seq} for each in leased.deliveries]
+    await cell.call("LeaseMessages", **most, previous_lease_revision=leased.lease_revision, nacks=nacks)
+
+
 def _add_deliveries(state: State) -> None:
     """Declares the cases of a state with waiting messages."""
     state.call("PullMessages", **ANN_DEVICE, max_messages=256)
+    state.add("LeaseMessages", "LeaseMessages", _lease, DESTROYS)
     state.add("ReceiveMessages", "ReceiveMessages", _receive, DESTROYS)
     state.add("AcknowledgeMessages-nacks", "AcknowledgeMessages", _reject)
     state.add("AcknowledgeMessages", "AcknowledgeMessages", _acknowledge, DESTROYS)

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import math
 import shlex
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from contextlib import aclosing
 
 from kvctl.arguments.encoding import to_cell
@@ -16,7 +16,7 @@ from kvctl.printing.messages import show_delivery
 from kvctl.printing.output import warn
 from kvctl.process import children, streams
 from kvctl.settings import Settings
-from kvraft.client import ContentType, Delivery, ReceivedMessage, Receiver
+from kvraft.client import ContentType, Delivery, Job, ReceivedMessage, Receiver
 
 
 class _Inbox:
@@ -61,45 +61,79 @@ class _Inbox:
 
 
 class Worker:
-    """A command, and what happens if it fails. Without `retry_delay_s`, the first failure is the last."""
+    """Runs a command for the messages of a queue."""
 
-    def __init__(self, settings: Settings, command: Sequence[str], retry_delay_s: float | None) -> None:
+    def __init__(
+        self, settings: Settings, command: Sequence[str], *, follow: bool, count: int | None
+    ) -> None:
+        """It stops after `count` deliveries, if given."""
         self._settings = settings
         self._command = command
-        self._retry_delay_s = retry_delay_s
-        self._failed: set[int] = set()
-        """The sequence numbers of the messages whose latest attempt has failed."""
+        self._follow = follow
+        self._count = count
 
-    async def consume(self, user_id: str, device_id: str, *, follow: bool, count: int | None) -> None:
-        """Processes up to `count` deliveries. Raises Failure."""
+    async def consume_in_order(self, user_id: str, device_id: str) -> None:
+        """Processes messages as the device's only receiver, until one fails. Raises Failure."""
         async with connect_async(self._settings) as client:
             with checked():
                 # A message that waited here during a long command could expire or be deleted meanwhile.
                 receiver = client.messages.receive(user_id, device_id, window_messages=1)
-            async with aclosing(_Inbox(receiver, follow=follow)) as inbox:
+            async with aclosing(_Inbox(receiver, follow=self._follow)) as inbox:
                 delivered = 0
-                while delivered != count and (message := await inbox.next()):
-                    await self._process(message, inbox)
+                while delivered != self._count and (message := await inbox.next()):
+                    code = await self._process(message.delivery, inbox.remaining_s)
+                    inbox.check()
+                    if code:
+                        message.nack(reason=_reason(code))
+                        raise _command_failed(self._describe(message.delivery, code), seq=message.seq)
+                    await message.ack()
                     delivered += 1
-        if self._failed:
+
+    async def join_pool(self, user_id: str, device_id: str, *, retry_delay_s: float, lease_s: float) -> None:
+        """Processes the messages that it leases beside other workers. Raises Failure."""
+        failed: set[int] = set()
+        async with connect_async(self._settings) as client:
+            with checked():
+                worker = client.messages.work(
+                    user_id, device_id, lease_s=lease_s, until_empty=not self._follow
+                )
+            async with aclosing(aiter(worker)) as jobs:
+                delivered = 0
+                while delivered != self._count and (job := await anext(jobs, None)):
+                    if await self._work_on(job, retry_delay_s):
+                        failed.discard(job.delivery.seq)
+                    else:
+                        failed.add(job.delivery.seq)
+                    delivered += 1
+        if failed:
             raise _command_failed(
-                f"{shlex.join(self._command)} has not succeeded for {len(self._failed):,} of the messages; "
+                f"{shlex.join(self._command)} has not succeeded here for {len(failed):,} of the messages; "
                 "see 'kvctl msg dead list' and 'kvctl msg pull'",
-                failed=len(self._failed),
+                failed=len(failed),
             )
 
-    async def _process(self, message: ReceivedMessage, inbox: _Inbox) -> None:
-        if not _is_job(message.delivery):
-            show_delivery(self._settings, message.delivery)
+    async def _work_on(self, job: Job, retry_delay_s: float) -> bool:
+        """Processes a job and reports its result. Returns whether it succeeded."""
+        try:
+            code = await self._process(job.delivery, lambda: job.remaining_s)
+        except BaseException:  # a signal or a missing command is not the job's failure
+            job.release()
+            raise
+        if code:
+            job.nack(retry_delay_s, _reason(code))
+            warn(self._describe(job.delivery, code))
+        elif not await job.ack():
+            warn(f"message {job.delivery.seq} was removed or leased again before it was acknowledged")
+        return not code
+
+    async def _process(self, delivery: Delivery, remaining_s: Callable[[], float]) -> int:
+        """Prints a generated message, or runs the command while `remaining_s` allows. Returns its exit
+        code."""
+        if not _is_job(delivery):
+            show_delivery(self._settings, delivery)
             for pause_s in streams.pauses_until_read():
                 await asyncio.sleep(pause_s)
-        elif code := await self._run(message.delivery, inbox):
-            self._reject(message, code)
-            return
-        await message.ack()
-        self._failed.discard(message.seq)
-
-    async def _run(self, delivery: Delivery, inbox: _Inbox) -> int:
+            return 0
         message = delivery.message
         variables = {
             "KVRAFT_MESSAGE_ID": to_cell(message.message_id),
@@ -109,23 +143,19 @@ class Worker:
             "KVRAFT_MESSAGE_MEDIA": to_cell(message.media.uri) if message.media else "",
         }
         outcome = await children.run_async(
-            self._command, variables, stdin=message.payload, remaining_s=inbox.remaining_s
+            self._command, variables, stdin=message.payload, remaining_s=remaining_s
         )
         if outcome.signals:  # a script can exit with 0 although the signal has interrupted its work
             raise asyncio.CancelledError
-        inbox.check()
         return outcome.exit_code
 
-    def _reject(self, message: ReceivedMessage, code: int) -> None:
-        reason = f"exited with code {code}"
-        attempt = message.delivery.attempt
-        text = f"{shlex.join(self._command)} {reason} for message {message.seq} (attempt {attempt})"
-        if self._retry_delay_s is None:
-            message.nack(reason=reason)
-            raise _command_failed(text, seq=message.seq)
-        message.nack(self._retry_delay_s, reason)
-        self._failed.add(message.seq)
-        warn(text)
+    def _describe(self, delivery: Delivery, code: int) -> str:
+        command = shlex.join(self._command)
+        return f"{command} {_reason(code)} for message {delivery.seq} (attempt {delivery.attempt})"
+
+
+def _reason(code: int) -> str:
+    return f"exited with code {code}"
 
 
 def _is_job(delivery: Delivery) -> bool:

@@ -13,7 +13,7 @@ from kvctl.cluster.connection import checked, connect
 from kvctl.printing.messages import show_delivery
 from kvctl.process import signals, streams
 from kvctl.settings import Command, Settings, pass_settings
-from kvraft.api.limits import NACK_DELAY_S_MAX
+from kvraft.api.limits import MESSAGE_LEASE_MS_DEFAULT, MESSAGE_LEASE_S_MAX, NACK_DELAY_S_MAX
 from kvraft.config.values import seconds
 
 
@@ -36,8 +36,15 @@ from kvraft.config.values import seconds
     "--retry-delay",
     "retry_delay_s",
     type=seconds(at_most=NACK_DELAY_S_MAX),
-    help="If COMMAND fails, continue with other messages, and retry this one after the delay. Each message "
-    "becomes a dead letter on its 20th failure.",
+    help="Join a pool of workers. If COMMAND fails, continue with other messages, and retry this one after "
+    "the delay. Each message becomes a dead letter on its 20th failure.",
+)
+@click.option(
+    "--lease",
+    "lease_s",
+    type=seconds(2, MESSAGE_LEASE_S_MAX),
+    help="With --retry-delay, the time after which the pool gets the message of a worker that has died "
+    "(default 30s).",
 )
 @click.option(
     "--window",
@@ -57,13 +64,15 @@ def receive(
     count: int | None,
     command: str | None,
     retry_delay_s: float | None,
+    lease_s: float | None,
     window: int,
 ) -> None:
     """Print or process a device's messages.
 
     Acknowledged messages are deleted from the queue. Without --follow, exits when the messages that were
     queued at its start are gone. Opens a session for the device, replacing any existing one, and exits with
-    code 1 if the device then connects elsewhere.
+    code 1 if the device then connects elsewhere. With --retry-delay, it leases messages instead, so several
+    workers can share the queue. The device must then have no session.
 
     A message is acknowledged once it is printed and, except on Windows, has been read from the pipe, or on
     Linux from the Unix socket. A reader that buffers its input, as Node does, can still lose it. With --exec,
@@ -83,6 +92,8 @@ def receive(
     kvctl msg receive bob tablet --follow
     kvctl msg receive bob phone --exec './handle --quick' --retry-delay 30
     """
+    if lease_s is not None and retry_delay_s is None:
+        raise click.UsageError("--lease needs --retry-delay")
     if command is None:
         if retry_delay_s is not None:
             raise click.UsageError("--retry-delay needs --exec")
@@ -90,8 +101,12 @@ def receive(
         return
     from kvctl.cluster.worker import Worker
 
-    worker = Worker(settings, split_exec(command), retry_delay_s)
-    signals.run(worker.consume(user_id, device_id, follow=follow, count=count))
+    worker = Worker(settings, split_exec(command), follow=follow, count=count)
+    if retry_delay_s is None:
+        signals.run(worker.consume_in_order(user_id, device_id))
+    else:
+        lease_s = lease_s or MESSAGE_LEASE_MS_DEFAULT / 1_000
+        signals.run(worker.join_pool(user_id, device_id, retry_delay_s=retry_delay_s, lease_s=lease_s))
 
 
 def _print_each(

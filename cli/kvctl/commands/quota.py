@@ -17,7 +17,13 @@ from kvctl.failure import Failure, confirm
 from kvctl.groups import CommandGroup
 from kvctl.printing.output import Columns, Table, show
 from kvctl.settings import Command, Settings, pass_settings
-from kvraft.api.limits import ABSENT_AFTER_MS_MAX, HISTORY_QUOTA_BYTES_MIN
+from kvraft.api.limits import (
+    ABSENT_AFTER_MS_MAX,
+    BACKLOG_JOBS_DEFAULT,
+    BACKLOG_JOBS_MAX,
+    BACKLOG_JOBS_MIN,
+    HISTORY_QUOTA_BYTES_MIN,
+)
 from kvraft.api.units import duration_text, size_text
 from kvraft.config.values import seconds
 
@@ -71,6 +77,13 @@ def _size(_context: click.Context, _option: click.Parameter, size: int | None) -
     type=click.IntRange(0, 100),
     metavar="PERCENT",
     help="Share of a queue for one sender or group, out of the space that others leave (0: no limit).",
+)
+@click.option(
+    "--backlog",
+    "backlog_jobs",
+    type=click.IntRange(BACKLOG_JOBS_MIN, BACKLOG_JOBS_MAX),
+    metavar="JOBS",
+    help=f"Jobs that services can store in one queue (initially {BACKLOG_JOBS_DEFAULT:,}).",
 )
 @click.option(
     "--user-history",
@@ -183,6 +196,8 @@ def _is_shorter(retention: Retention, current: QuotasResult) -> bool:
 def _policies(result: QuotasResult | UpdateQuotasResult) -> Iterator[str]:
     if result.history_retention.max_age_s or result.history_retention.max_messages:
         yield f"the default retention of history is {describe(result.history_retention)}"
+    if result.backlog_jobs not in (0, BACKLOG_JOBS_DEFAULT):
+        yield f"a queue holds {result.backlog_jobs:,} jobs"
     if result.evict_history:
         yield "at a quota, the oldest history makes room for new messages"
     if result.evict_reactions:

@@ -141,10 +141,16 @@ func (c *Client) Invoke(
 }
 
 // withOwnKey gives an idempotency key to the writes that are not batched. The node may hold the response of a
-// revocation for a second, which would delay other writes, and an upload of contacts takes several commands.
+// revocation or a lease, which would delay other writes, and an upload of contacts takes several commands.
 func withOwnKey(request any) any {
 	switch original := request.(type) {
 	case *kvraftv1.RevokeSessionsRequest:
+		if original != nil && original.RequestId == nil {
+			keyed := proto.CloneOf(original)
+			keyed.RequestId = randomKey()
+			return keyed
+		}
+	case *kvraftv1.LeaseMessagesRequest:
 		if original != nil && original.RequestId == nil {
 			keyed := proto.CloneOf(original)
 			keyed.RequestId = randomKey()

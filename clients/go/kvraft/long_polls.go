@@ -5,6 +5,8 @@ import (
 
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/durationpb"
+
+	kvraftv1 "kvraft.dev/go/kvraft/v1"
 )
 
 // waitMax is the longest wait that a node accepts.
@@ -23,9 +25,11 @@ func waitOf(request any) time.Duration {
 	return min(max(0, waitField(request).AsDuration()), waitMax)
 }
 
-// withWaitUntil returns a long poll with the rest of its wait, for a retry. One with a request ID must not change.
+// withWaitUntil returns a long poll with the rest of its wait, for a retry. One with a request ID must not change,
+// except LeaseMessages, whose ID does not cover the wait.
 func withWaitUntil(request any, end time.Time) any {
-	if waitOf(request) == 0 || hasRequestID(request) {
+	_, isLease := request.(*kvraftv1.LeaseMessagesRequest)
+	if waitOf(request) == 0 || (hasRequestID(request) && !isLease) {
 		return request
 	}
 	retry, rest := proto.Clone(request.(proto.Message)), durationpb.New(max(0, time.Until(end)))

@@ -64,6 +64,53 @@ func TestEachAttemptOfALongPollOutlastsItsWait(t *testing.T) {
 	}
 }
 
+// lostLeases fails its first call with an unknown outcome, and records the requests.
+type lostLeases struct {
+	kvraftv1.UnimplementedMessageServiceServer
+	requests chan *kvraftv1.LeaseMessagesRequest
+}
+
+func (l *lostLeases) LeaseMessages(
+	_ context.Context, request *kvraftv1.LeaseMessagesRequest,
+) (*kvraftv1.LeaseMessagesResponse, error) {
+	l.requests <- request
+	if len(l.requests) == 1 {
+		return nil, status.Error(codes.Unavailable, "the connection was reset")
+	}
+	return &kvraftv1.LeaseMessagesResponse{}, nil
+}
+
+func TestALeaseIsRetriedWithOneKeyAndTheRestOfItsWait(t *testing.T) {
+	node, leases := grpc.NewServer(), &lostLeases{requests: make(chan *kvraftv1.LeaseMessagesRequest, 2)}
+	kvraftv1.RegisterMessageServiceServer(node, leases)
+	defer node.Stop()
+	listener, err := net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	go func() { _ = node.Serve(listener) }()
+	client, err := New(Config{Endpoints: []string{listener.Addr().String()}})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer client.Close()
+	request := &kvraftv1.LeaseMessagesRequest{Wait: durationpb.New(20 * time.Second)}
+	if _, err := client.Messages.LeaseMessages(t.Context(), request); err != nil {
+		t.Fatal(err)
+	}
+	first, retry := <-leases.requests, <-leases.requests
+	key := string(first.GetRequestId().GetIdempotencyKey())
+	if key == "" || key != string(retry.GetRequestId().GetIdempotencyKey()) {
+		t.Errorf("the attempts have the IDs %v and %v", first.RequestId, retry.RequestId)
+	}
+	if retry.Wait.AsDuration() >= 20*time.Second {
+		t.Errorf("the retry has a wait of %v", retry.Wait.AsDuration())
+	}
+	if request.RequestId != nil {
+		t.Error("the caller's request has changed")
+	}
+}
+
 // hangingNode can hang once it has received a pull.
 type hangingNode struct {
 	hangs  bool

@@ -311,8 +311,11 @@ const NoAdmin Reason = "NO_ADMIN"
 // MessageIdReused: the sender used this ID for another message to the same destination within 24 hours.
 const MessageIdReused Reason = "MESSAGE_ID_REUSED"
 
-// QueueFull: all recipient queues are full (10,000 messages or 64 MiB each), or the sender or group has used up its share of them.
+// QueueFull: all recipient queues are full (10,000 messages or 64 MiB each), the sender or group has used up its share of them, or their backlog of jobs is at its limit.
 const QueueFull Reason = "QUEUE_FULL"
+
+// BacklogTooLarge: the write would remove more than 10,000 jobs or 64 MiB at once.
+const BacklogTooLarge Reason = "BACKLOG_TOO_LARGE"
 
 // SeqNotGiven: the acknowledged sequence number has not been assigned yet.
 const SeqNotGiven Reason = "SEQ_NOT_GIVEN"

@@ -11,7 +11,11 @@ import {
 import { expiredError, KvraftError, rpcError, withoutOutcome } from "./errors.js";
 import { RequestIdSchema } from "./gen/kvraft/v1/common_pb.js";
 import { UploadContactsRequestSchema } from "./gen/kvraft/v1/contact_pb.js";
-import { BatchSendMessagesResponseSchema, SendMessageRequestSchema } from "./gen/kvraft/v1/message_pb.js";
+import {
+  BatchSendMessagesResponseSchema,
+  LeaseMessagesRequestSchema,
+  SendMessageRequestSchema,
+} from "./gen/kvraft/v1/message_pb.js";
 import { RevokeSessionsRequestSchema } from "./gen/kvraft/v1/session_pb.js";
 import type { Node } from "./node.js";
 import type { Nodes } from "./nodes.js";
@@ -72,7 +76,8 @@ export async function invoke<I extends DescMessage, O extends DescMessage>(
     if (!last.repeats || (maybeApplied && !isIdempotent)) throw last.withMaybeApplied(maybeApplied);
     await backOff(signal, deadline);
     // The retry of a long poll has the rest of its wait, unless a request ID requires the same request.
-    if (waitOf(request) && !hasRequestId(request)) {
+    // That of LeaseMessages does not cover the wait.
+    if (waitOf(request) && (!hasRequestId(request) || isLease(request))) {
       request = { ...request, wait: durationFromMs(Math.max(0, Math.floor(waitEnd - performance.now()))) };
     }
   }
@@ -86,13 +91,17 @@ export function waitOf(request: object): number {
 }
 
 /**
- * Gives an idempotency key to the writes that are not batched. The node may hold the response of a revocation for a
- * second, and an upload of contacts takes several commands.
+ * Gives an idempotency key to the writes that are not batched. The node may hold the response of a revocation or a
+ * lease, and an upload of contacts takes several commands.
  */
 export function withOwnKey<R extends object>(request: R): R {
   const isAlone = isMessage(request, RevokeSessionsRequestSchema) || isMessage(request, UploadContactsRequestSchema);
-  if (!isAlone || hasRequestId(request)) return request;
+  if (!(isAlone || isLease(request)) || hasRequestId(request)) return request;
   return { ...request, requestId: create(RequestIdSchema, { idempotencyKey: randomBytes(16) }) };
+}
+
+function isLease(request: object): boolean {
+  return isMessage(request, LeaseMessagesRequestSchema);
 }
 
 /** Whether the caller has set a request ID or an idempotency key. */

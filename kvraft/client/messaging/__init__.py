@@ -8,6 +8,7 @@ push                 `client.push`: push tokens and the push feed
 changes              `client.changes`: the change feed
 long_polls           waiting for the entries of either feed
 receiver             the message iterator for one device
+worker               one of several workers on a queue
 device_sessions      the session under which a receiver attaches
 cell_streams         one receive stream for each cell of a sharded cluster
 receive_stream       multiplexes a client's receivers over one stream to the leader

@@ -170,7 +170,7 @@ class DeviceResult:
     device is absent and will read it from history."""
     queue_full: bool
     """Whether the queue is full: it holds 10,000 messages or 64 MiB, or the sender or group has used up its
-    share (`Quotas.queue_share_percent`)."""
+    share (`Quotas.queue_share_percent`). A service's jobs have their own limit."""
 
     @classmethod
     def of(cls, message: message_pb2.DeviceResult) -> DeviceResult:

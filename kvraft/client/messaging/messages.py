@@ -45,6 +45,7 @@ from kvraft.client.messaging.results import (
     QueueResult,
     RedriveResult,
 )
+from kvraft.client.messaging.worker import Worker
 from kvraft.client.releases import Releases
 from kvraft.client.results import Header
 from kvraft.client.users.commands import write
@@ -299,8 +300,8 @@ class Messages:
         share one stream per cell.
 
         With `fail_on_disconnect`, a crash, an exception, a lost connection or leaving the loop counts as a
-        failed delivery of the oldest unanswered message, so that a message on which a worker keeps crashing
-        becomes a dead letter.
+        failed delivery of the oldest unanswered message, so that a message on which a receiver keeps crashing
+        becomes a dead letter. A takeover does not count.
 
         With `reaction_events`, the device also receives `ReactionChanged` events while it is connected, and
         `SynchronizeRequired` if it may have missed some, or if the contacts, blocks or settings have changed.
@@ -324,6 +325,36 @@ class Messages:
             reaction_events=reaction_events,
         )
         return Receiver(reception)
+
+    def work(
+        self,
+        user_id: str,
+        device_id: str,
+        *,
+        lease_s: float = 30.0,
+        max_messages: int = 1,
+        until_empty: bool = False,
+    ) -> Worker:
+        """Returns an iterator over the jobs that one of several workers leases from a queue.
+
+            async for job in client.messages.work("reports", "worker"):
+                await build(job.text)
+                job.ack_soon()
+
+        A background task extends each lease, so do not block the event loop. If the worker dies, its jobs
+        go to the others within `lease_s` (1 s to 1 hour). A higher `max_messages` (at most 256) leases short
+        jobs faster, but a crash repeats up to that many. With `until_empty`, iteration stops once the jobs
+        that were queued at its start are gone.
+        """
+        return Worker(
+            self._failover,
+            self._pipeline,
+            self._releases,
+            (user_id, device_id),
+            lease_s=lease_s,
+            max_messages=max_messages,
+            until_empty=until_empty,
+        )
 
     async def close(self) -> None:
         """Stops all receivers of this client. `Client.close` also does this."""

@@ -7,7 +7,7 @@ blocking             the event loop thread and the method wrapper
 iterating            blocking adapters for async iterators
 kv, watch, lease, recipes, auth, cluster, cells   wrappers for the key-value and cluster APIs
 sessions, prekeys, contacts, groups, settings, admin   wrappers for the user data APIs
-messages, history, push, changes, media   wrappers for the messaging APIs
+messages, worker, history, push, changes, media   wrappers for the messaging APIs
 
 `make docs` generates the wrappers that only forward each method.
 """

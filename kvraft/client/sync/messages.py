@@ -15,6 +15,7 @@ from kvraft.client.messaging.messages import Messages
 from kvraft.client.messaging.receiver import WINDOW_BYTES, WINDOW_MESSAGES, ReceivedMessage, Receiver
 from kvraft.client.sync.blocking import Blocking, LoopThread, blocking
 from kvraft.client.sync.iterating import Closing, SyncIterator, blocking_stream
+from kvraft.client.sync.worker import SyncWorker
 
 
 class SyncReceivedMessage:
@@ -163,3 +164,18 @@ class SyncMessages(Blocking[Messages]):
             reaction_events=reaction_events,
         )
         return SyncReceiver(receiver, self._thread)
+
+    def work(
+        self,
+        user_id: str,
+        device_id: str,
+        *,
+        lease_s: float = 30.0,
+        max_messages: int = 1,
+        until_empty: bool = False,
+    ) -> SyncWorker:
+        """Leases jobs as one of several workers: `for job in client.messages.work("reports", "worker")`."""
+        worker = self._service.work(
+            user_id, device_id, lease_s=lease_s, max_messages=max_messages, until_empty=until_empty
+        )
+        return SyncWorker(worker, self._thread)

@@ -12,7 +12,13 @@ from functools import partial
 from itertools import pairwise
 from typing import Any
 
-from kvraft.api.limits import ABSENT_AFTER_MS_MAX, HISTORY_AGE_MS_DEFAULT, HISTORY_MESSAGES_DEFAULT
+from kvraft.api.limits import (
+    ABSENT_AFTER_MS_MAX,
+    BACKLOG_JOBS_MAX,
+    BACKLOG_JOBS_MIN,
+    HISTORY_AGE_MS_DEFAULT,
+    HISTORY_MESSAGES_DEFAULT,
+)
 from kvraft.client.arguments import check_number, checked
 from kvraft.client.cluster import QUOTAS, require_level
 from kvraft.client.consistency import LINEARIZABLE, Consistency, consistency_fields
@@ -50,6 +56,7 @@ _EXPORT = Method("/kvraft.v1.AdminService/ExportUser", admin_pb2.ExportUserRespo
 _ERASURE = Method("/kvraft.v1.AdminService/GetErasure", admin_pb2.GetErasureResponse.FromString)
 _FORCE = Method("/kvraft.v1.AdminService/ForceRewrite", admin_pb2.ForceRewriteResponse.FromString)
 _LEADER_S = 2.0
+_JOB_QUEUES_LEVEL = 9
 _HISTORY_POLICY_LEVEL = 9
 _STATUS = Method("/kvraft.v1.AdminService/GetUserStatus", admin_pb2.GetUserStatusResponse.FromString)
 _LOOKUP = Method("/kvraft.v1.AdminService/LookupMessage", admin_pb2.LookupMessageResponse.FromString)
@@ -286,6 +293,7 @@ class Admin:
         absent_after_s: float | Keep = KEEP,
         evict_history: bool | Keep = KEEP,
         history_retention: Retention | Keep = KEEP,
+        backlog_jobs: int | Keep = KEEP,
     ) -> UpdateQuotasResult:
         """Changes the given quotas; 0 disables one. The share is at most 100, and each other quota at least
         1 MiB. Raises ValueError.
@@ -295,7 +303,9 @@ class Admin:
         to the users and groups that have set none, and deletes the entries that exceed it.
 
         After `absent_after_s` of inactivity (1 s to 30 days; 0: never), the queue of a device that
-        synchronizes omits what history can supply."""
+        synchronizes omits what history can supply.
+
+        `backlog_jobs` (1,000 to 5,000,000) limits the jobs in each queue."""
         request = admin_pb2.UpdateQuotasRequest()
         for name, value in (
             ("queue_share_percent", queue_share_percent),
@@ -311,6 +321,10 @@ class Admin:
                 "absent_after_s", absent_after_s, int(absent_after_s != 0), ABSENT_AFTER_MS_MAX // 1_000
             )
             request.absent_after.FromMilliseconds(round(absent_after_s * 1_000))
+        if backlog_jobs is not KEEP:
+            check_number("backlog_jobs", backlog_jobs, BACKLOG_JOBS_MIN, BACKLOG_JOBS_MAX)
+            await require_level(self._failover, _JOB_QUEUES_LEVEL, "the limit on jobs needs")
+            request.backlog_jobs = backlog_jobs
         if evict_reactions is not KEEP:
             request.evict_reactions = evict_reactions
         if evict_history is not KEEP:

@@ -72,6 +72,8 @@ class QuotasResult:
     """Whether the oldest history makes room at a quota."""
     history_retention: Retention = field(default_factory=Retention)
     """The retention of users and groups that have set none. A limit that is None does not apply."""
+    backlog_jobs: int = 0
+    """Maximum jobs in a queue. 0 below feature level 9."""
 
     @classmethod
     def of(cls, message: admin_pb2.GetQuotasResponse, header: Header | None = None) -> QuotasResult:
@@ -83,6 +85,7 @@ class QuotasResult:
             message.absent_after.ToMilliseconds() / 1000,
             message.evict_history,
             Retention.of(message.history_retention),
+            message.backlog_jobs,
         )
 
 
@@ -102,6 +105,8 @@ class UpdateQuotasResult:
     """Whether the oldest history makes room at a quota."""
     history_retention: Retention = field(default_factory=Retention)
     """The retention of users and groups that have set none."""
+    backlog_jobs: int = 0
+    """Maximum jobs in a queue."""
 
     @classmethod
     def of(cls, message: admin_pb2.UpdateQuotasResponse, header: Header | None = None) -> UpdateQuotasResult:
@@ -112,6 +117,7 @@ class UpdateQuotasResult:
             message.absent_after.ToMilliseconds() / 1000,
             message.evict_history,
             Retention.of(message.history_retention),
+            message.backlog_jobs,
         )
 
 

@@ -84,7 +84,7 @@ CONTAINERS = {
 EXEMPT = {
     "only removes content or members": "DeleteGroup DeleteMedia DeleteMessage RemoveGroupMembers",
     "causes an event without content, in a conversation that exists": (
-        "Acknowledge AcknowledgeMessages MarkRead ReceiveMessages SetGroupMemberRole"
+        "Acknowledge AcknowledgeMessages LeaseMessages MarkRead ReceiveMessages SetGroupMemberRole"
     ),
     "others can read a file only after a send": "UploadMedia",
     "keys are not shown to users": "TakePrekeys UploadPrekeys",

@@ -292,7 +292,7 @@ class ErasedUser(_message.Message):
     def __init__(self, digest: _Optional[bytes] = ..., create_ms: _Optional[int] = ..., erase_ms: _Optional[int] = ..., revision: _Optional[int] = ...) -> None: ...
 
 class QueueRemovalRow(_message.Message):
-    __slots__ = ("due_ms", "ranges", "through_revision", "clearing", "blocking", "departure")
+    __slots__ = ("due_ms", "ranges", "through_revision", "clearing", "blocking", "departure", "purging")
     class Range(_message.Message):
         __slots__ = ("device_id", "start", "end")
         DEVICE_ID_FIELD_NUMBER: _ClassVar[int]
@@ -308,13 +308,15 @@ class QueueRemovalRow(_message.Message):
     CLEARING_FIELD_NUMBER: _ClassVar[int]
     BLOCKING_FIELD_NUMBER: _ClassVar[int]
     DEPARTURE_FIELD_NUMBER: _ClassVar[int]
+    PURGING_FIELD_NUMBER: _ClassVar[int]
     due_ms: int
     ranges: _containers.RepeatedCompositeFieldContainer[QueueRemovalRow.Range]
     through_revision: int
     clearing: _message_pb2.ClearConversationRequest
     blocking: _contact_pb2.BlockUserRequest
     departure: Effect.Cancellation
-    def __init__(self, due_ms: _Optional[int] = ..., ranges: _Optional[_Iterable[_Union[QueueRemovalRow.Range, _Mapping]]] = ..., through_revision: _Optional[int] = ..., clearing: _Optional[_Union[_message_pb2.ClearConversationRequest, _Mapping]] = ..., blocking: _Optional[_Union[_contact_pb2.BlockUserRequest, _Mapping]] = ..., departure: _Optional[_Union[Effect.Cancellation, _Mapping]] = ...) -> None: ...
+    purging: _message_pb2.PurgeQueueRequest
+    def __init__(self, due_ms: _Optional[int] = ..., ranges: _Optional[_Iterable[_Union[QueueRemovalRow.Range, _Mapping]]] = ..., through_revision: _Optional[int] = ..., clearing: _Optional[_Union[_message_pb2.ClearConversationRequest, _Mapping]] = ..., blocking: _Optional[_Union[_contact_pb2.BlockUserRequest, _Mapping]] = ..., departure: _Optional[_Union[Effect.Cancellation, _Mapping]] = ..., purging: _Optional[_Union[_message_pb2.PurgeQueueRequest, _Mapping]] = ...) -> None: ...
 
 class RowsCommand(_message.Message):
     __slots__ = ("rows",)

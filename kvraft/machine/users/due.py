@@ -127,7 +127,7 @@ def _queue_scheduled(space: UserSpace, queue: OpenQueue, budget: int) -> int:
     rows = list(islice(space.state.scan(*keys.scheduled_range(queue.key, space.clock_ms)), budget))
     for row_key, encoded in rows:
         entry = queue.unschedule(row_key, encoded)
-        if scheduled.is_cancelled(space, queue.user_id, entry):
+        if scheduled.is_cancelled(space, (queue.user_id, queue.device_id), entry):
             is_blocked = blocks.rejects(space.state, queue.user_id, queues.shared_message(space, entry))
             queue.discard(entry, outcomes.BLOCKED if is_blocked else outcomes.CANCELED)
             continue

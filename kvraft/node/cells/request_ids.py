@@ -48,7 +48,7 @@ def is_empty_acknowledgement(command: Command) -> bool:
     if not command.user_data.HasField("acknowledge_messages"):
         return False
     request = command.user_data.acknowledge_messages
-    return not (request.through_seq or request.seqs or request.nacks)
+    return not (request.through_seq or request.seqs or request.nacks or request.lease_revision)
 
 
 def may_predate_sharding(state: StateReader, request: Command) -> bool:

@@ -33,6 +33,8 @@ class AttachOrder:
     window_bytes: int
     fail_on_disconnect: bool = False
     """Whether an attachment that breaks off counts as a failed delivery."""
+    fail_on_takeover: bool = False
+    """Whether one that another receiver replaces does too."""
     fail_on_detach: bool = False
     """Whether a detach does too. Libraries detach when an exception ends the loop of a worker."""
     wants_confirmations: bool = True
@@ -326,8 +328,8 @@ class Attachment:
 
 
 def _issued_after(row: QueueRow, seq: int) -> tuple[int, ...]:
-    """Returns the latest sequence numbers above `seq`, without the range that the queue skipped. A queue
-    never held more than `QUEUE_MESSAGES_MAX` at once, which bounds the result."""
+    """Returns the latest sequence numbers above `seq`, without the range that the queue skipped. Apart
+    from jobs, a queue never held more than `QUEUE_MESSAGES_MAX` at once, which bounds the result."""
     before = range(seq + 1, row.skipped_after_seq + 1)
     after = range(max(seq, row.skipped_through_seq) + 1, row.next_seq)
     return (*before[-QUEUE_MESSAGES_MAX:], *after[-QUEUE_MESSAGES_MAX:])[-QUEUE_MESSAGES_MAX:]

@@ -12,7 +12,7 @@ Only this module tracks messages in flight. A message leaves its queue when its 
 never because it was sent; so whatever happens to the receiver, the stream or the leader, the next attachment
 begins again after the ack floor. A negative acknowledgement counts as a failed delivery. With
 `fail_on_disconnect`, so does an attachment that breaks off, for the oldest message that its receiver had not
-answered. A change of leader or a shutdown never counts.
+answered. A change of leader or a shutdown never counts, and a takeover only under the legacy policy.
 
 An entry costs a look-up for each queue it touched, however many devices are attached. Many attachments end
 together by a flag, and a paced job removes them. Everything runs in the owner's thread, without clock or I/O.
@@ -84,9 +84,7 @@ _ENDS = {
     SessionEnd.REMOVED: Ending(Reason.DEVICE_NOT_FOUND, "the device was removed"),
 }
 _SUPERSEDED = Ending(
-    Reason.SESSION_SUPERSEDED,
-    "another session of the device took over; open a new session to receive here",
-    failed=True,
+    Reason.SESSION_SUPERSEDED, "another session of the device took over; open a new session to receive here"
 )
 _BROKEN_OFF = Ending(Reason.SESSION_CLOSED, "the receiver's stream ended without a detach", failed=True)
 _WRONG_EPOCH = (
@@ -339,7 +337,7 @@ class DeliveryHub:
         device = order.user_id, order.device_id
         earlier = self._by_device.get(device)
         if earlier is not None:
-            self._end(earlier, Ending(Reason.SESSION_SUPERSEDED, _ATTACHED_AGAIN, failed=True))
+            self._end(earlier, Ending(Reason.SESSION_SUPERSEDED, _ATTACHED_AGAIN))
         # `_refused` has checked the limit. Replacing an attachment is allowed even above it.
         self.limit.add(stream.connection)
         row = queues.find(self._replica.state, *device)
@@ -517,6 +515,8 @@ class DeliveryHub:
         """Removes an attachment and notifies its receiver. An earlier cause takes precedence."""
         reason, message, leader_id, failed = attachment.ending or ending
         stream, device = attachment.stream, attachment.device
+        if reason is Reason.SESSION_SUPERSEDED:
+            failed = attachment.order.fail_on_takeover
         if failed and attachment.order.fail_on_disconnect and (seq := stream.oldest_unanswered(attachment)):
             self._gathering.fail(FailedDelivery(device, seq, message), self._batch_due_ms)
         del self._by_device[device]
@@ -619,8 +619,7 @@ class DeliveryHub:
             self.interrupt(attachment.stream)
             return
         error = request_error(failed)
-        is_superseded = failed.reason is Reason.SESSION_SUPERSEDED
-        self._end(attachment, Ending(error.reason, str(error), failed=is_superseded))
+        self._end(attachment, Ending(error.reason, str(error)))
 
     def _not_applied(self, item: Acknowledged, error: RequestError) -> None:
         """Retries the acknowledgements of a failed proposal, which are idempotent. Negative ones are not,

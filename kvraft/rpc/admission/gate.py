@@ -55,7 +55,7 @@ CARRIED_RESPONSE_BYTES = 1 << 10
 """The response size that a BatchCall reserves for each of its calls. Larger responses are accounted for."""
 
 _OPERATIONS = operations()
-_PULL = _OPERATIONS[message_pb2.PullMessagesRequest]
+_LONG_POLLS = _OPERATIONS[message_pb2.PullMessagesRequest], _OPERATIONS[message_pb2.LeaseMessagesRequest]
 _PIPELINE = _OPERATIONS[pipeline_pb2.PipelineRequest]
 _UPLOAD = _OPERATIONS[media_pb2.UploadMediaRequest]
 """The only client stream. Its first request is admitted, and its handler reads the others."""
@@ -186,7 +186,7 @@ class Gate(grpc.GenericRpcHandler):
     def _unary(self, operation: Operation, behavior: Behavior, decode: Decode, encode: Encode) -> Behavior:
         """Returns the handler of a unary method, which admits, audits and executes the call and charges its
         response. Credentials are verified again after each wait, because they can lapse during it."""
-        may_wait = operation == _PULL
+        may_wait = operation in _LONG_POLLS
         reads_lease = operation.name == "GetLease"
 
         async def serve(_: object, context: Context) -> bytes:

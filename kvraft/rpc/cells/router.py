@@ -29,6 +29,8 @@ from kvraft.rpc.core.meters import idle
 from kvraft.v1 import admin_pb2, common_pb2, contact_pb2, message_pb2
 
 Behavior = Callable[[Any, Context], Awaitable[Any]]
+_LONG_POLLS = (message_pb2.PullMessagesRequest, message_pb2.LeaseMessagesRequest)
+_UNARY_WRITES = (contact_pb2.UploadContactsRequest, message_pb2.LeaseMessagesRequest)
 
 
 class Router:
@@ -120,8 +122,8 @@ class Router:
 
 
 def _shorten_wait(request: Any, waited_s: float) -> None:
-    """Deducts the time already spent from a pull's long poll, so that a retry does not wait in full again."""
-    if isinstance(request, message_pb2.PullMessagesRequest) and request.HasField("wait"):
+    """Deducts the time already spent from a long poll, so that a retry does not wait in full again."""
+    if isinstance(request, _LONG_POLLS) and request.HasField("wait"):
         request.wait.FromMilliseconds(max(0, request.wait.ToMilliseconds() - int(waited_s * 1_000)))
 
 
@@ -142,14 +144,13 @@ class Forwarding:
     async def run(self, cell_id: int | None, needs_leader: bool) -> Any:
         """Forwards the call to a cell, as `Proxy.open` does. Returns the response of a unary call; those of a
         stream are sent on."""
-        is_pull = isinstance(self._request, message_pb2.PullMessagesRequest)
         if isinstance(self._request, admin_pb2.GetUserStatusRequest):  # the leader counts the daily writes
             needs_leader = self._request.consistency != common_pb2.CONSISTENCY_STALE
         opening = self._router.proxy.open(cell_id, self._method, self._request, needs_leader=needs_leader)
         async with opening as forwarded:
-            # A pull's wait is requested by the client, so it is not counted as latency.
-            with idle() if is_pull else nullcontext():
-                if isinstance(self._request, contact_pb2.UploadContactsRequest):
+            # A long poll's wait is requested by the client, so it is not counted as latency.
+            with idle() if isinstance(self._request, _LONG_POLLS) else nullcontext():
+                if isinstance(self._request, _UNARY_WRITES):
                     return await self._receive_outcome(forwarded)
                 if not self._method.client_streaming:
                     return await self._receive(forwarded, None)

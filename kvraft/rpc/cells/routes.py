@@ -26,7 +26,7 @@ class Route(Enum):
 _OF_METHODS = {
     **dict.fromkeys(("GetAuth", "GetQuotas", "KeepAliveLease", "WatchSessions"), Route.HOME),
     "GetLifetimePolicy": Route.HOME,
-    **dict.fromkeys(("LookupMessage", "UploadContacts"), Route.OWNER),
+    **dict.fromkeys(("LeaseMessages", "LookupMessage", "UploadContacts"), Route.OWNER),
     "PreviewLifetimePolicy": Route.CONTACTED,
     **dict.fromkeys(("WhoAmI", "CheckState", "GetErasure", "ListAuditEntries"), Route.CONTACTED),
     **dict.fromkeys(

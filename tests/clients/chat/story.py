@@ -331,7 +331,7 @@ class Story:
             for _ in range(100):
                 try:
                     sent = await self._deployment.admin.messages.send(
-                        sender_id, to=user_id, text="x" * size, deliver_time=due
+                        sender_id, to=user_id, text="x" * size, deliver_time=due, sender_device_id="filler"
                     )
                 except KvraftError as error:
                     if error.reason != "QUEUE_FULL":

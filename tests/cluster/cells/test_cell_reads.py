@@ -374,6 +374,28 @@ async def test_the_client_library_receives_in_order_across_moves(site: TwoCells)
 
 
 @on_site
+async def test_a_worker_leases_each_job_once_across_cells_and_moves(site: TwoCells) -> None:
+    ann, bob = await site.user(1, "jobs"), await site.user(0, "stranger")
+    with pytest.raises(grpc.aio.AioRpcError) as refused:
+        await site.as_user(0, bob)("LeaseMessages", user_id=ann, device_id=PHONE)
+    assert refused.value.code() == grpc.StatusCode.PERMISSION_DENIED
+
+    lease = {"user_id": ann, "device_id": PHONE, "wait": {"seconds": 5}, "lease_duration": {"seconds": 600}}
+    keyed = lease | {"request_id": {"idempotency_key": bytes(16)}}
+    waiting = site.as_user(0, ann)("LeaseMessages", **keyed)
+    for text in ("first", "second"):
+        await site.send(text, user_id=ann)
+    leased = await waiting
+    assert [each.message.payload for each in leased.deliveries] == [b"first"]
+    await site.cells.move(ann, 0)
+    assert (await site.as_user(1, ann)("LeaseMessages", **keyed)).lease_revision == leased.lease_revision
+    results = {"previous_lease_revision": leased.lease_revision, "seqs": [leased.deliveries[0].seq]}
+    following = await site.at(1)("LeaseMessages", **lease, **results)
+    assert [each.message.payload for each in following.deliveries] == [b"second"]
+    assert not following.lost_seqs
+
+
+@on_site
 async def test_ephemeral_messages_reach_other_cells(site: TwoCells) -> None:
     ann, bob = await site.user(0, "typist"), await site.user(1, "reader")
     groups = [await site.group(cell_id, "typing", ann, bob) for cell_id in (0, 1)]

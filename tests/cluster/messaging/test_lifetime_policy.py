@@ -99,7 +99,7 @@ def test_the_policy_covers_every_cell(tmp_path: Path) -> None:
 
                 await eventually(has_reached_cell_1, "the deletion of a forward keeps the file")
                 assert set(await first_messages(service, workers[1])) == {"poison"}
-                assert "healthy" in await first_messages(service, workers[2], fail_on_disconnect=True)
+                assert set(await first_messages(service, workers[2], fail_on_disconnect=True)) == {"poison"}
                 assert await survivor(service, workers[4], fail_on_disconnect=True) == "healthy"
                 original, forwarded = await forward(service, ann, bob, cy)
                 await service.media.delete(forwarded)

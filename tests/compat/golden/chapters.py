@@ -693,12 +693,19 @@ async def _set_quotas(c: Cast, **quotas: int) -> None:
     await c.do("Admin.UpdateQuotas", quotas=quotas, update_mask=mask)
 
 
+_FROM_PHONE = {"sender_device_id": "phone"}
+"""Without it, a message without history is a job, and has another limit."""
+
+
 async def _flood(c: Cast, sender: str, to: str, prefix: str) -> int:
     """Sends until a message is refused, and returns the number that were accepted."""
     accepted = 0
     while True:
         names = (f"{prefix}{accepted + number}" for number in range(100))
-        batch = [c.sending(sender, to, name, {"payload": b64("x")}, keep_history=False) for name in names]
+        batch = [
+            c.sending(sender, to, name, {"payload": b64("x"), **_FROM_PHONE}, keep_history=False)
+            for name in names
+        ]
         results = (await c.do("Message.BatchSendMessages", requests=batch, allow_partial=True))["results"]
         accepted += sum("response" in each for each in results)
         if "error" in results[-1]:
@@ -725,11 +732,13 @@ async def full_queue(c: Cast) -> None:
     await c.send(c.eve, c.bob, "receipt-is-dropped", {"request_receipt": True})
     assert await _flood(c, c.bob, c.eve, "s") < QUEUE_MESSAGES_MAX / 2
     await c.send(c.bob, c.eve, "beyond-the-share")
-    await c.send(c.zoe, c.eve, "within-the-share", keep_history=False)
+    await c.send(c.zoe, c.eve, "within-the-share", _FROM_PHONE, keep_history=False)
     await _set_quotas(c, queue_share_percent=0)
     await _flood(c, c.zoe, c.eve, "f")
-    await c.cannot_send(c.ann, c.eve, "no-space", keep_history=False)
-    await c.cannot_send(c.ann, c.eve, "no-space-later", deliver_time=c.at(DAY_S), keep_history=False)
+    await c.cannot_send(c.ann, c.eve, "no-space", _FROM_PHONE, keep_history=False)
+    await c.cannot_send(
+        c.ann, c.eve, "no-space-later", _FROM_PHONE, deliver_time=c.at(DAY_S), keep_history=False
+    )
     for sender, to in ((c.ann, c.eve), (c.bob, c.eve), (c.ann, c.team), (c.bob, c.team)):
         await c.send(sender, to, "skips-the-queue")
         await c.do("Message.EditMessage", **c.message(sender, to, "skips-the-queue"), payload=b64("edited"))

@@ -79,6 +79,7 @@ def test_each_delayed_message_counts_its_failures(served: Served, monkeypatch: p
     assert queued(served) == [("a", 2), ("b", 2), ("c", 2)]
     assert served.run("msg", "nack", "jobs", "worker", "3").exit_code == 0
     assert queued(served) == [("a", 2), ("b", 2)]
+    served.node.node.wall_ms += 3_600_000
     result = work(served, "exit 3", "--retry-delay", "3600")
     assert (result.exit_code, result.stderr.count("(attempt 2)"), queued(served)) == (7, 2, [])
     assert served.run("msg", "dead", "list", "jobs", "worker").stdout.count("exited with code 3") == 2
@@ -96,6 +97,19 @@ def test_an_interrupted_command_is_not_acknowledged_even_if_it_exits_with_0(serv
         job.kvctl.terminate()
         assert (job.kvctl.wait(PATIENCE_S), job.running()) == (128 + signal.SIGTERM, [])
     assert queued(served) == [("a", 1), ("b", 1), ("c", 1)]
+
+
+def test_a_worker_of_a_pool_leaves_a_running_job_to_the_other(served: Served) -> None:
+    with started(served, *RECEIVE, "--exec", shlex.join(["sh", "-c", JOB]), "--retry-delay", "0") as job:
+        assert work(served, "cat >> done", "--retry-delay", "0", "--count", "2").exit_code == 0
+        assert Path("done").read_text() == "bc"
+        job.kvctl.terminate()
+        assert job.kvctl.wait(PATIENCE_S) == 128 + signal.SIGTERM
+    assert (
+        work(served, "echo $KVRAFT_MESSAGE_ID $KVRAFT_MESSAGE_ATTEMPT > done", "--retry-delay", "0").exit_code
+        == 0
+    )
+    assert Path("done").read_text() == "id-a 1\n"
 
 
 def test_another_consumer_ends_the_running_command(served: Served) -> None:
@@ -117,7 +131,9 @@ def test_watch_refuses_an_operator(served: Served) -> None:
     assert (result.exit_code, "without a shell" in result.stderr) == (2, True)
 
 
-@pytest.mark.parametrize("options", [["--retry-delay", "1"], ["--count", "0"], ["--exec", ""]])
+@pytest.mark.parametrize(
+    "options", [["--retry-delay", "1"], ["--lease", "5"], ["--count", "0"], ["--exec", ""]]
+)
 def test_invalid_options_consume_nothing(served: Served, options: list[str]) -> None:
     assert served.run(*RECEIVE, *options).exit_code == 2
     assert len(queued(served)) == 3

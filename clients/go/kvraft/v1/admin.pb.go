@@ -461,8 +461,10 @@ type GetQuotasResponse struct {
 	EvictHistory bool `protobuf:"varint,6,opt,name=evict_history,json=evictHistory,proto3" json:"evict_history,omitempty"`
 	// The retention of users and groups that have set none. An unset limit does not apply.
 	HistoryRetention *Retention `protobuf:"bytes,7,opt,name=history_retention,json=historyRetention,proto3" json:"history_retention,omitempty"`
-	unknownFields    protoimpl.UnknownFields
-	sizeCache        protoimpl.SizeCache
+	// Maximum jobs in a queue. 0 below feature level 9.
+	BacklogJobs   uint32 `protobuf:"varint,8,opt,name=backlog_jobs,json=backlogJobs,proto3" json:"backlog_jobs,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *GetQuotasResponse) Reset() {
@@ -544,6 +546,13 @@ func (x *GetQuotasResponse) GetHistoryRetention() *Retention {
 	return nil
 }
 
+func (x *GetQuotasResponse) GetBacklogJobs() uint32 {
+	if x != nil {
+		return x.BacklogJobs
+	}
+	return 0
+}
+
 // Request for UpdateQuotas.
 type UpdateQuotasRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -564,8 +573,11 @@ type UpdateQuotasRequest struct {
 	// Replaces the retention of users and groups that have set none. An empty one removes both limits.
 	// Unset: unchanged.
 	HistoryRetention *Retention `protobuf:"bytes,7,opt,name=history_retention,json=historyRetention,proto3" json:"history_retention,omitempty"`
-	unknownFields    protoimpl.UnknownFields
-	sizeCache        protoimpl.SizeCache
+	// Maximum jobs in a queue, 1,000 to 5,000,000 (default 1,000,000; 0: unchanged). A job is a direct message
+	// that a service sends without `sender_device_id` and without history.
+	BacklogJobs   uint32 `protobuf:"varint,8,opt,name=backlog_jobs,json=backlogJobs,proto3" json:"backlog_jobs,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *UpdateQuotasRequest) Reset() {
@@ -647,6 +659,13 @@ func (x *UpdateQuotasRequest) GetHistoryRetention() *Retention {
 	return nil
 }
 
+func (x *UpdateQuotasRequest) GetBacklogJobs() uint32 {
+	if x != nil {
+		return x.BacklogJobs
+	}
+	return 0
+}
+
 // Response from UpdateQuotas.
 type UpdateQuotasResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -662,8 +681,10 @@ type UpdateQuotasResponse struct {
 	EvictHistory bool `protobuf:"varint,5,opt,name=evict_history,json=evictHistory,proto3" json:"evict_history,omitempty"`
 	// The retention of users and groups that have set none.
 	HistoryRetention *Retention `protobuf:"bytes,6,opt,name=history_retention,json=historyRetention,proto3" json:"history_retention,omitempty"`
-	unknownFields    protoimpl.UnknownFields
-	sizeCache        protoimpl.SizeCache
+	// Maximum jobs in a queue.
+	BacklogJobs   uint32 `protobuf:"varint,7,opt,name=backlog_jobs,json=backlogJobs,proto3" json:"backlog_jobs,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *UpdateQuotasResponse) Reset() {
@@ -736,6 +757,13 @@ func (x *UpdateQuotasResponse) GetHistoryRetention() *Retention {
 		return x.HistoryRetention
 	}
 	return nil
+}
+
+func (x *UpdateQuotasResponse) GetBacklogJobs() uint32 {
+	if x != nil {
+		return x.BacklogJobs
+	}
+	return 0
 }
 
 // Request for GetLifetimePolicy.
@@ -2788,7 +2816,7 @@ const file_kvraft_v1_admin_proto_rawDesc = "" +
 	"\x12user_history_bytes\x18\x02 \x01(\x04R\x10userHistoryBytes\x12.\n" +
 	"\x13group_history_bytes\x18\x03 \x01(\x04R\x11groupHistoryBytes\x12(\n" +
 	"\x10user_daily_bytes\x18\x04 \x01(\x04R\x0euserDailyBytes\"\x12\n" +
-	"\x10GetQuotasRequest\"\xef\x02\n" +
+	"\x10GetQuotasRequest\"\x92\x03\n" +
 	"\x11GetQuotasResponse\x121\n" +
 	"\x06header\x18\x01 \x01(\v2\x19.kvraft.v1.ResponseHeaderR\x06header\x12)\n" +
 	"\x06quotas\x18\x02 \x01(\v2\x11.kvraft.v1.QuotasR\x06quotas\x12-\n" +
@@ -2796,7 +2824,8 @@ const file_kvraft_v1_admin_proto_rawDesc = "" +
 	"\x0fevict_reactions\x18\x04 \x01(\bR\x0eevictReactions\x12<\n" +
 	"\fabsent_after\x18\x05 \x01(\v2\x19.google.protobuf.DurationR\vabsentAfter\x12#\n" +
 	"\revict_history\x18\x06 \x01(\bR\fevictHistory\x12A\n" +
-	"\x11history_retention\x18\a \x01(\v2\x14.kvraft.v1.RetentionR\x10historyRetention\"\xbd\x03\n" +
+	"\x11history_retention\x18\a \x01(\v2\x14.kvraft.v1.RetentionR\x10historyRetention\x12!\n" +
+	"\fbacklog_jobs\x18\b \x01(\rR\vbacklogJobs\"\xe6\x03\n" +
 	"\x13UpdateQuotasRequest\x12)\n" +
 	"\x06quotas\x18\x01 \x01(\v2\x11.kvraft.v1.QuotasR\x06quotas\x12;\n" +
 	"\vupdate_mask\x18\x02 \x01(\v2\x1a.google.protobuf.FieldMaskR\n" +
@@ -2806,16 +2835,18 @@ const file_kvraft_v1_admin_proto_rawDesc = "" +
 	"\x0fevict_reactions\x18\x04 \x01(\bH\x00R\x0eevictReactions\x88\x01\x01\x12<\n" +
 	"\fabsent_after\x18\x05 \x01(\v2\x19.google.protobuf.DurationR\vabsentAfter\x12.\n" +
 	"\revict_history\x18\x06 \x01(\bB\x04л\x18\tH\x01R\fevictHistory\x88\x01\x01\x12G\n" +
-	"\x11history_retention\x18\a \x01(\v2\x14.kvraft.v1.RetentionB\x04л\x18\tR\x10historyRetentionB\x12\n" +
+	"\x11history_retention\x18\a \x01(\v2\x14.kvraft.v1.RetentionB\x04л\x18\tR\x10historyRetention\x12'\n" +
+	"\fbacklog_jobs\x18\b \x01(\rB\x04л\x18\tR\vbacklogJobsB\x12\n" +
 	"\x10_evict_reactionsB\x10\n" +
-	"\x0e_evict_history\"\xc9\x02\n" +
+	"\x0e_evict_history\"\xf2\x02\n" +
 	"\x14UpdateQuotasResponse\x121\n" +
 	"\x06header\x18\x01 \x01(\v2\x19.kvraft.v1.ResponseHeaderR\x06header\x12)\n" +
 	"\x06quotas\x18\x02 \x01(\v2\x11.kvraft.v1.QuotasR\x06quotas\x12'\n" +
 	"\x0fevict_reactions\x18\x03 \x01(\bR\x0eevictReactions\x12<\n" +
 	"\fabsent_after\x18\x04 \x01(\v2\x19.google.protobuf.DurationR\vabsentAfter\x12#\n" +
 	"\revict_history\x18\x05 \x01(\bR\fevictHistory\x12G\n" +
-	"\x11history_retention\x18\x06 \x01(\v2\x14.kvraft.v1.RetentionB\x04ػ\x18\tR\x10historyRetention\"\x1a\n" +
+	"\x11history_retention\x18\x06 \x01(\v2\x14.kvraft.v1.RetentionB\x04ػ\x18\tR\x10historyRetention\x12'\n" +
+	"\fbacklog_jobs\x18\a \x01(\rB\x04ػ\x18\tR\vbacklogJobs\"\x1a\n" +
 	"\x18GetLifetimePolicyRequest\"\x81\x01\n" +
 	"\x19GetLifetimePolicyResponse\x121\n" +
 	"\x06header\x18\x01 \x01(\v2\x19.kvraft.v1.ResponseHeaderR\x06header\x121\n" +

@@ -625,7 +625,7 @@ func (x ImportHistoryResponse_Outcome) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use ImportHistoryResponse_Outcome.Descriptor instead.
 func (ImportHistoryResponse_Outcome) EnumDescriptor() ([]byte, []int) {
-	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{49, 0}
+	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{53, 0}
 }
 
 // A kind of limit.
@@ -687,7 +687,7 @@ func (x ImportHistoryResponse_Limit_Kind) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use ImportHistoryResponse_Limit_Kind.Descriptor instead.
 func (ImportHistoryResponse_Limit_Kind) EnumDescriptor() ([]byte, []int) {
-	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{49, 0, 0}
+	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{53, 0, 0}
 }
 
 // A change to a reservation.
@@ -756,7 +756,7 @@ func (x UpdateUploadCommand_Step) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use UpdateUploadCommand_Step.Descriptor instead.
 func (UpdateUploadCommand_Step) EnumDescriptor() ([]byte, []int) {
-	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{68, 0}
+	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{72, 0}
 }
 
 // A reference to a file: one that was uploaded to the cluster, or one that is stored elsewhere.
@@ -2039,7 +2039,7 @@ type DeviceResult struct {
 	// the device is absent and will read it from history.
 	Seq uint64 `protobuf:"varint,3,opt,name=seq,proto3" json:"seq,omitempty"`
 	// Whether the queue is full: it holds 10,000 messages or 64 MiB, or the sender or group has
-	// used up its share (`Quotas.queue_share_percent`).
+	// used up its share (`Quotas.queue_share_percent`). A service's jobs have their own limit.
 	QueueFull     bool `protobuf:"varint,4,opt,name=queue_full,json=queueFull,proto3" json:"queue_full,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -3185,8 +3185,8 @@ type Nack struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Sequence number of the message.
 	Seq uint64 `protobuf:"varint,1,opt,name=seq,proto3" json:"seq,omitempty"`
-	// Delay before redelivery, at most 1 hour. Other messages are delivered in the meantime. A leader
-	// change cancels the delay.
+	// Delay before redelivery, at most 1 hour. Other messages are delivered in the meantime. On a
+	// stream, a leader change cancels the delay.
 	Delay *durationpb.Duration `protobuf:"bytes,2,opt,name=delay,proto3" json:"delay,omitempty"`
 	// Failure description stored with the dead letter, at most 256 bytes.
 	Reason string `protobuf:"bytes,3,opt,name=reason,proto3" json:"reason,omitempty"`
@@ -3809,6 +3809,383 @@ func (x *PullMessagesResponse) GetMore() bool {
 	return false
 }
 
+// Request for LeaseMessages.
+type LeaseMessagesRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// ID of the user.
+	UserId string `protobuf:"bytes,1,opt,name=user_id,json=userId,proto3" json:"user_id,omitempty"`
+	// ID of the device.
+	DeviceId string `protobuf:"bytes,2,opt,name=device_id,json=deviceId,proto3" json:"device_id,omitempty"`
+	// Maximum messages to lease, 1 to 256 (default 1). A lease takes no further message once it has 1 MiB.
+	MaxMessages uint32 `protobuf:"varint,3,opt,name=max_messages,json=maxMessages,proto3" json:"max_messages,omitempty"`
+	// Duration of the lease, 1 s to 1 hour (default 30 s).
+	LeaseDuration *durationpb.Duration `protobuf:"bytes,4,opt,name=lease_duration,json=leaseDuration,proto3" json:"lease_duration,omitempty"`
+	// Time to wait if no message is available, at most 60 s (default: no wait). The response can be
+	// empty before that time.
+	Wait *durationpb.Duration `protobuf:"bytes,5,opt,name=wait,proto3" json:"wait,omitempty"`
+	// The lease to which `seqs` and `nacks` belong. They are applied before the wait.
+	PreviousLeaseRevision uint64 `protobuf:"varint,6,opt,name=previous_lease_revision,json=previousLeaseRevision,proto3" json:"previous_lease_revision,omitempty"`
+	// Messages of the previous lease to acknowledge.
+	Seqs []uint64 `protobuf:"varint,7,rep,packed,name=seqs,proto3" json:"seqs,omitempty"`
+	// Messages of the previous lease that could not be processed.
+	Nacks []*Nack `protobuf:"bytes,8,rep,name=nacks,proto3" json:"nacks,omitempty"`
+	// Optional. A retry then returns the same lease. Otherwise the messages of a lost response wait until
+	// their lease expires.
+	RequestId     *RequestId `protobuf:"bytes,9,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *LeaseMessagesRequest) Reset() {
+	*x = LeaseMessagesRequest{}
+	mi := &file_kvraft_v1_message_proto_msgTypes[30]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *LeaseMessagesRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*LeaseMessagesRequest) ProtoMessage() {}
+
+func (x *LeaseMessagesRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_kvraft_v1_message_proto_msgTypes[30]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use LeaseMessagesRequest.ProtoReflect.Descriptor instead.
+func (*LeaseMessagesRequest) Descriptor() ([]byte, []int) {
+	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{30}
+}
+
+func (x *LeaseMessagesRequest) GetUserId() string {
+	if x != nil {
+		return x.UserId
+	}
+	return ""
+}
+
+func (x *LeaseMessagesRequest) GetDeviceId() string {
+	if x != nil {
+		return x.DeviceId
+	}
+	return ""
+}
+
+func (x *LeaseMessagesRequest) GetMaxMessages() uint32 {
+	if x != nil {
+		return x.MaxMessages
+	}
+	return 0
+}
+
+func (x *LeaseMessagesRequest) GetLeaseDuration() *durationpb.Duration {
+	if x != nil {
+		return x.LeaseDuration
+	}
+	return nil
+}
+
+func (x *LeaseMessagesRequest) GetWait() *durationpb.Duration {
+	if x != nil {
+		return x.Wait
+	}
+	return nil
+}
+
+func (x *LeaseMessagesRequest) GetPreviousLeaseRevision() uint64 {
+	if x != nil {
+		return x.PreviousLeaseRevision
+	}
+	return 0
+}
+
+func (x *LeaseMessagesRequest) GetSeqs() []uint64 {
+	if x != nil {
+		return x.Seqs
+	}
+	return nil
+}
+
+func (x *LeaseMessagesRequest) GetNacks() []*Nack {
+	if x != nil {
+		return x.Nacks
+	}
+	return nil
+}
+
+func (x *LeaseMessagesRequest) GetRequestId() *RequestId {
+	if x != nil {
+		return x.RequestId
+	}
+	return nil
+}
+
+// Response from LeaseMessages.
+type LeaseMessagesResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Response header with the revision of the write, or the current revision if nothing changed.
+	Header *ResponseHeader `protobuf:"bytes,1,opt,name=header,proto3" json:"header,omitempty"`
+	// The leased messages.
+	Deliveries []*Delivery `protobuf:"bytes,2,rep,name=deliveries,proto3" json:"deliveries,omitempty"`
+	// Identifies the lease (0: nothing was leased). It increases with every lease of a message, so it is a
+	// fencing token.
+	LeaseRevision uint64 `protobuf:"varint,3,opt,name=lease_revision,json=leaseRevision,proto3" json:"lease_revision,omitempty"`
+	// Time until the lease expires.
+	Remaining *durationpb.Duration `protobuf:"bytes,4,opt,name=remaining,proto3" json:"remaining,omitempty"`
+	// Those of `seqs` and `nacks` that the previous lease no longer held, and that were ignored. After a
+	// retry, it can include those that an earlier attempt has applied.
+	LostSeqs []uint64 `protobuf:"varint,5,rep,packed,name=lost_seqs,json=lostSeqs,proto3" json:"lost_seqs,omitempty"`
+	// Sequence number up to which all messages have been acknowledged or removed.
+	AckFloor uint64 `protobuf:"varint,6,opt,name=ack_floor,json=ackFloor,proto3" json:"ack_floor,omitempty"`
+	// Sequence number that the next queued message will receive.
+	NextSeq       uint64 `protobuf:"varint,7,opt,name=next_seq,json=nextSeq,proto3" json:"next_seq,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *LeaseMessagesResponse) Reset() {
+	*x = LeaseMessagesResponse{}
+	mi := &file_kvraft_v1_message_proto_msgTypes[31]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *LeaseMessagesResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*LeaseMessagesResponse) ProtoMessage() {}
+
+func (x *LeaseMessagesResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_kvraft_v1_message_proto_msgTypes[31]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use LeaseMessagesResponse.ProtoReflect.Descriptor instead.
+func (*LeaseMessagesResponse) Descriptor() ([]byte, []int) {
+	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{31}
+}
+
+func (x *LeaseMessagesResponse) GetHeader() *ResponseHeader {
+	if x != nil {
+		return x.Header
+	}
+	return nil
+}
+
+func (x *LeaseMessagesResponse) GetDeliveries() []*Delivery {
+	if x != nil {
+		return x.Deliveries
+	}
+	return nil
+}
+
+func (x *LeaseMessagesResponse) GetLeaseRevision() uint64 {
+	if x != nil {
+		return x.LeaseRevision
+	}
+	return 0
+}
+
+func (x *LeaseMessagesResponse) GetRemaining() *durationpb.Duration {
+	if x != nil {
+		return x.Remaining
+	}
+	return nil
+}
+
+func (x *LeaseMessagesResponse) GetLostSeqs() []uint64 {
+	if x != nil {
+		return x.LostSeqs
+	}
+	return nil
+}
+
+func (x *LeaseMessagesResponse) GetAckFloor() uint64 {
+	if x != nil {
+		return x.AckFloor
+	}
+	return 0
+}
+
+func (x *LeaseMessagesResponse) GetNextSeq() uint64 {
+	if x != nil {
+		return x.NextSeq
+	}
+	return 0
+}
+
+// Internal: serves LeaseMessages.
+type LeaseMessagesCommand struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// ID of the user.
+	UserId string `protobuf:"bytes,1,opt,name=user_id,json=userId,proto3" json:"user_id,omitempty"`
+	// ID of the device.
+	DeviceId string `protobuf:"bytes,2,opt,name=device_id,json=deviceId,proto3" json:"device_id,omitempty"`
+	// Maximum messages to lease.
+	MaxMessages uint32 `protobuf:"varint,3,opt,name=max_messages,json=maxMessages,proto3" json:"max_messages,omitempty"`
+	// Duration of the lease in milliseconds.
+	LeaseMs uint32 `protobuf:"varint,4,opt,name=lease_ms,json=leaseMs,proto3" json:"lease_ms,omitempty"`
+	// The lease to which `seqs` and `nacks` belong.
+	PreviousLeaseRevision uint64 `protobuf:"varint,5,opt,name=previous_lease_revision,json=previousLeaseRevision,proto3" json:"previous_lease_revision,omitempty"`
+	// Messages to acknowledge.
+	Seqs []uint64 `protobuf:"varint,6,rep,packed,name=seqs,proto3" json:"seqs,omitempty"`
+	// Messages that have failed.
+	Nacks         []*Nack `protobuf:"bytes,7,rep,name=nacks,proto3" json:"nacks,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *LeaseMessagesCommand) Reset() {
+	*x = LeaseMessagesCommand{}
+	mi := &file_kvraft_v1_message_proto_msgTypes[32]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *LeaseMessagesCommand) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*LeaseMessagesCommand) ProtoMessage() {}
+
+func (x *LeaseMessagesCommand) ProtoReflect() protoreflect.Message {
+	mi := &file_kvraft_v1_message_proto_msgTypes[32]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use LeaseMessagesCommand.ProtoReflect.Descriptor instead.
+func (*LeaseMessagesCommand) Descriptor() ([]byte, []int) {
+	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{32}
+}
+
+func (x *LeaseMessagesCommand) GetUserId() string {
+	if x != nil {
+		return x.UserId
+	}
+	return ""
+}
+
+func (x *LeaseMessagesCommand) GetDeviceId() string {
+	if x != nil {
+		return x.DeviceId
+	}
+	return ""
+}
+
+func (x *LeaseMessagesCommand) GetMaxMessages() uint32 {
+	if x != nil {
+		return x.MaxMessages
+	}
+	return 0
+}
+
+func (x *LeaseMessagesCommand) GetLeaseMs() uint32 {
+	if x != nil {
+		return x.LeaseMs
+	}
+	return 0
+}
+
+func (x *LeaseMessagesCommand) GetPreviousLeaseRevision() uint64 {
+	if x != nil {
+		return x.PreviousLeaseRevision
+	}
+	return 0
+}
+
+func (x *LeaseMessagesCommand) GetSeqs() []uint64 {
+	if x != nil {
+		return x.Seqs
+	}
+	return nil
+}
+
+func (x *LeaseMessagesCommand) GetNacks() []*Nack {
+	if x != nil {
+		return x.Nacks
+	}
+	return nil
+}
+
+// Internal: result of LeaseMessagesCommand. It is stored for retries, so it has no payloads.
+type LeaseMessagesResult struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The leased messages. The revision of the command identifies their lease.
+	Seqs []uint64 `protobuf:"varint,1,rep,packed,name=seqs,proto3" json:"seqs,omitempty"`
+	// The messages that the previous lease no longer held.
+	LostSeqs      []uint64 `protobuf:"varint,2,rep,packed,name=lost_seqs,json=lostSeqs,proto3" json:"lost_seqs,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *LeaseMessagesResult) Reset() {
+	*x = LeaseMessagesResult{}
+	mi := &file_kvraft_v1_message_proto_msgTypes[33]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *LeaseMessagesResult) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*LeaseMessagesResult) ProtoMessage() {}
+
+func (x *LeaseMessagesResult) ProtoReflect() protoreflect.Message {
+	mi := &file_kvraft_v1_message_proto_msgTypes[33]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use LeaseMessagesResult.ProtoReflect.Descriptor instead.
+func (*LeaseMessagesResult) Descriptor() ([]byte, []int) {
+	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{33}
+}
+
+func (x *LeaseMessagesResult) GetSeqs() []uint64 {
+	if x != nil {
+		return x.Seqs
+	}
+	return nil
+}
+
+func (x *LeaseMessagesResult) GetLostSeqs() []uint64 {
+	if x != nil {
+		return x.LostSeqs
+	}
+	return nil
+}
+
 // Request for AcknowledgeMessages.
 type AcknowledgeMessagesRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -3824,17 +4201,26 @@ type AcknowledgeMessagesRequest struct {
 	// Up to 1,000 additional sequence numbers to acknowledge individually.
 	Seqs []uint64 `protobuf:"varint,5,rep,packed,name=seqs,proto3" json:"seqs,omitempty"`
 	// Up to 1,000 messages that could not be processed. A message becomes a dead letter on its 20th
-	// failure. This RPC ignores `delay`.
+	// failure. `delay` applies only with `lease_revision`.
 	Nacks []*Nack `protobuf:"bytes,6,rep,name=nacks,proto3" json:"nacks,omitempty"`
 	// Optional. Deduplicates retries of this write.
-	RequestId     *RequestId `protobuf:"bytes,7,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
+	RequestId *RequestId `protobuf:"bytes,7,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
+	// The lease that holds the messages. It holds one, even after its expiry, until that is acknowledged,
+	// rejected, released, removed or leased again. Incompatible with `epoch` and `through_seq`.
+	LeaseRevision uint64 `protobuf:"varint,8,opt,name=lease_revision,json=leaseRevision,proto3" json:"lease_revision,omitempty"`
+	// Messages whose lease now expires after `lease_duration`.
+	ExtendSeqs []uint64 `protobuf:"varint,9,rep,packed,name=extend_seqs,json=extendSeqs,proto3" json:"extend_seqs,omitempty"`
+	// New duration of the lease, 1 s to 1 hour (default 30 s).
+	LeaseDuration *durationpb.Duration `protobuf:"bytes,10,opt,name=lease_duration,json=leaseDuration,proto3" json:"lease_duration,omitempty"`
+	// Messages that other workers can lease at once. No failure is counted.
+	ReleaseSeqs   []uint64 `protobuf:"varint,11,rep,packed,name=release_seqs,json=releaseSeqs,proto3" json:"release_seqs,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *AcknowledgeMessagesRequest) Reset() {
 	*x = AcknowledgeMessagesRequest{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[30]
+	mi := &file_kvraft_v1_message_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3846,7 +4232,7 @@ func (x *AcknowledgeMessagesRequest) String() string {
 func (*AcknowledgeMessagesRequest) ProtoMessage() {}
 
 func (x *AcknowledgeMessagesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[30]
+	mi := &file_kvraft_v1_message_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3859,7 +4245,7 @@ func (x *AcknowledgeMessagesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AcknowledgeMessagesRequest.ProtoReflect.Descriptor instead.
 func (*AcknowledgeMessagesRequest) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{30}
+	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *AcknowledgeMessagesRequest) GetUserId() string {
@@ -3911,6 +4297,34 @@ func (x *AcknowledgeMessagesRequest) GetRequestId() *RequestId {
 	return nil
 }
 
+func (x *AcknowledgeMessagesRequest) GetLeaseRevision() uint64 {
+	if x != nil {
+		return x.LeaseRevision
+	}
+	return 0
+}
+
+func (x *AcknowledgeMessagesRequest) GetExtendSeqs() []uint64 {
+	if x != nil {
+		return x.ExtendSeqs
+	}
+	return nil
+}
+
+func (x *AcknowledgeMessagesRequest) GetLeaseDuration() *durationpb.Duration {
+	if x != nil {
+		return x.LeaseDuration
+	}
+	return nil
+}
+
+func (x *AcknowledgeMessagesRequest) GetReleaseSeqs() []uint64 {
+	if x != nil {
+		return x.ReleaseSeqs
+	}
+	return nil
+}
+
 // Response from AcknowledgeMessages.
 type AcknowledgeMessagesResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -3921,14 +4335,16 @@ type AcknowledgeMessagesResponse struct {
 	// Sequence number up to which all messages have been acknowledged or removed.
 	AckFloor uint64 `protobuf:"varint,3,opt,name=ack_floor,json=ackFloor,proto3" json:"ack_floor,omitempty"`
 	// Number of messages that became dead letters.
-	Dead          uint32 `protobuf:"varint,4,opt,name=dead,proto3" json:"dead,omitempty"`
+	Dead uint32 `protobuf:"varint,4,opt,name=dead,proto3" json:"dead,omitempty"`
+	// The messages that `lease_revision` no longer holds, and that were ignored.
+	LostSeqs      []uint64 `protobuf:"varint,5,rep,packed,name=lost_seqs,json=lostSeqs,proto3" json:"lost_seqs,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *AcknowledgeMessagesResponse) Reset() {
 	*x = AcknowledgeMessagesResponse{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[31]
+	mi := &file_kvraft_v1_message_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3940,7 +4356,7 @@ func (x *AcknowledgeMessagesResponse) String() string {
 func (*AcknowledgeMessagesResponse) ProtoMessage() {}
 
 func (x *AcknowledgeMessagesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[31]
+	mi := &file_kvraft_v1_message_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3953,7 +4369,7 @@ func (x *AcknowledgeMessagesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AcknowledgeMessagesResponse.ProtoReflect.Descriptor instead.
 func (*AcknowledgeMessagesResponse) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{31}
+	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *AcknowledgeMessagesResponse) GetHeader() *ResponseHeader {
@@ -3982,6 +4398,13 @@ func (x *AcknowledgeMessagesResponse) GetDead() uint32 {
 		return x.Dead
 	}
 	return 0
+}
+
+func (x *AcknowledgeMessagesResponse) GetLostSeqs() []uint64 {
+	if x != nil {
+		return x.LostSeqs
+	}
+	return nil
 }
 
 // Statistics of a device's queue. Invariant: next_seq - 1 = live + acked + expired + collapsed +
@@ -4031,7 +4454,7 @@ type Queue struct {
 
 func (x *Queue) Reset() {
 	*x = Queue{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[32]
+	mi := &file_kvraft_v1_message_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4043,7 +4466,7 @@ func (x *Queue) String() string {
 func (*Queue) ProtoMessage() {}
 
 func (x *Queue) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[32]
+	mi := &file_kvraft_v1_message_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4056,7 +4479,7 @@ func (x *Queue) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Queue.ProtoReflect.Descriptor instead.
 func (*Queue) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{32}
+	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *Queue) GetUserId() string {
@@ -4188,7 +4611,7 @@ type GetQueueRequest struct {
 
 func (x *GetQueueRequest) Reset() {
 	*x = GetQueueRequest{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[33]
+	mi := &file_kvraft_v1_message_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4200,7 +4623,7 @@ func (x *GetQueueRequest) String() string {
 func (*GetQueueRequest) ProtoMessage() {}
 
 func (x *GetQueueRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[33]
+	mi := &file_kvraft_v1_message_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4213,7 +4636,7 @@ func (x *GetQueueRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetQueueRequest.ProtoReflect.Descriptor instead.
 func (*GetQueueRequest) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{33}
+	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *GetQueueRequest) GetUserId() string {
@@ -4257,7 +4680,7 @@ type GetQueueResponse struct {
 
 func (x *GetQueueResponse) Reset() {
 	*x = GetQueueResponse{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[34]
+	mi := &file_kvraft_v1_message_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4269,7 +4692,7 @@ func (x *GetQueueResponse) String() string {
 func (*GetQueueResponse) ProtoMessage() {}
 
 func (x *GetQueueResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[34]
+	mi := &file_kvraft_v1_message_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4282,7 +4705,7 @@ func (x *GetQueueResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetQueueResponse.ProtoReflect.Descriptor instead.
 func (*GetQueueResponse) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{34}
+	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *GetQueueResponse) GetHeader() *ResponseHeader {
@@ -4322,7 +4745,7 @@ type ListQueuesRequest struct {
 
 func (x *ListQueuesRequest) Reset() {
 	*x = ListQueuesRequest{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[35]
+	mi := &file_kvraft_v1_message_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4334,7 +4757,7 @@ func (x *ListQueuesRequest) String() string {
 func (*ListQueuesRequest) ProtoMessage() {}
 
 func (x *ListQueuesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[35]
+	mi := &file_kvraft_v1_message_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4347,7 +4770,7 @@ func (x *ListQueuesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListQueuesRequest.ProtoReflect.Descriptor instead.
 func (*ListQueuesRequest) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{35}
+	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *ListQueuesRequest) GetUserId() string {
@@ -4416,7 +4839,7 @@ type ListQueuesResponse struct {
 
 func (x *ListQueuesResponse) Reset() {
 	*x = ListQueuesResponse{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[36]
+	mi := &file_kvraft_v1_message_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4428,7 +4851,7 @@ func (x *ListQueuesResponse) String() string {
 func (*ListQueuesResponse) ProtoMessage() {}
 
 func (x *ListQueuesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[36]
+	mi := &file_kvraft_v1_message_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4441,7 +4864,7 @@ func (x *ListQueuesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListQueuesResponse.ProtoReflect.Descriptor instead.
 func (*ListQueuesResponse) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{36}
+	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *ListQueuesResponse) GetHeader() *ResponseHeader {
@@ -4487,7 +4910,7 @@ type PurgeQueueRequest struct {
 
 func (x *PurgeQueueRequest) Reset() {
 	*x = PurgeQueueRequest{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[37]
+	mi := &file_kvraft_v1_message_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4499,7 +4922,7 @@ func (x *PurgeQueueRequest) String() string {
 func (*PurgeQueueRequest) ProtoMessage() {}
 
 func (x *PurgeQueueRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[37]
+	mi := &file_kvraft_v1_message_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4512,7 +4935,7 @@ func (x *PurgeQueueRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PurgeQueueRequest.ProtoReflect.Descriptor instead.
 func (*PurgeQueueRequest) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{37}
+	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *PurgeQueueRequest) GetUserId() string {
@@ -4551,7 +4974,7 @@ type PurgeQueueResponse struct {
 
 func (x *PurgeQueueResponse) Reset() {
 	*x = PurgeQueueResponse{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[38]
+	mi := &file_kvraft_v1_message_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4563,7 +4986,7 @@ func (x *PurgeQueueResponse) String() string {
 func (*PurgeQueueResponse) ProtoMessage() {}
 
 func (x *PurgeQueueResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[38]
+	mi := &file_kvraft_v1_message_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4576,7 +4999,7 @@ func (x *PurgeQueueResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PurgeQueueResponse.ProtoReflect.Descriptor instead.
 func (*PurgeQueueResponse) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{38}
+	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *PurgeQueueResponse) GetHeader() *ResponseHeader {
@@ -4620,7 +5043,7 @@ type DeadLetter struct {
 
 func (x *DeadLetter) Reset() {
 	*x = DeadLetter{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[39]
+	mi := &file_kvraft_v1_message_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4632,7 +5055,7 @@ func (x *DeadLetter) String() string {
 func (*DeadLetter) ProtoMessage() {}
 
 func (x *DeadLetter) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[39]
+	mi := &file_kvraft_v1_message_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4645,7 +5068,7 @@ func (x *DeadLetter) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeadLetter.ProtoReflect.Descriptor instead.
 func (*DeadLetter) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{39}
+	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *DeadLetter) GetSeq() uint64 {
@@ -4709,7 +5132,7 @@ type ListDeadLettersRequest struct {
 
 func (x *ListDeadLettersRequest) Reset() {
 	*x = ListDeadLettersRequest{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[40]
+	mi := &file_kvraft_v1_message_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4721,7 +5144,7 @@ func (x *ListDeadLettersRequest) String() string {
 func (*ListDeadLettersRequest) ProtoMessage() {}
 
 func (x *ListDeadLettersRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[40]
+	mi := &file_kvraft_v1_message_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4734,7 +5157,7 @@ func (x *ListDeadLettersRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListDeadLettersRequest.ProtoReflect.Descriptor instead.
 func (*ListDeadLettersRequest) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{40}
+	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *ListDeadLettersRequest) GetUserId() string {
@@ -4802,7 +5225,7 @@ type ListDeadLettersResponse struct {
 
 func (x *ListDeadLettersResponse) Reset() {
 	*x = ListDeadLettersResponse{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[41]
+	mi := &file_kvraft_v1_message_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4814,7 +5237,7 @@ func (x *ListDeadLettersResponse) String() string {
 func (*ListDeadLettersResponse) ProtoMessage() {}
 
 func (x *ListDeadLettersResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[41]
+	mi := &file_kvraft_v1_message_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4827,7 +5250,7 @@ func (x *ListDeadLettersResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListDeadLettersResponse.ProtoReflect.Descriptor instead.
 func (*ListDeadLettersResponse) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{41}
+	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *ListDeadLettersResponse) GetHeader() *ResponseHeader {
@@ -4868,7 +5291,7 @@ type RedriveDeadLettersRequest struct {
 
 func (x *RedriveDeadLettersRequest) Reset() {
 	*x = RedriveDeadLettersRequest{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[42]
+	mi := &file_kvraft_v1_message_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4880,7 +5303,7 @@ func (x *RedriveDeadLettersRequest) String() string {
 func (*RedriveDeadLettersRequest) ProtoMessage() {}
 
 func (x *RedriveDeadLettersRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[42]
+	mi := &file_kvraft_v1_message_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4893,7 +5316,7 @@ func (x *RedriveDeadLettersRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RedriveDeadLettersRequest.ProtoReflect.Descriptor instead.
 func (*RedriveDeadLettersRequest) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{42}
+	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *RedriveDeadLettersRequest) GetUserId() string {
@@ -4940,7 +5363,7 @@ type RedriveDeadLettersResponse struct {
 
 func (x *RedriveDeadLettersResponse) Reset() {
 	*x = RedriveDeadLettersResponse{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[43]
+	mi := &file_kvraft_v1_message_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4952,7 +5375,7 @@ func (x *RedriveDeadLettersResponse) String() string {
 func (*RedriveDeadLettersResponse) ProtoMessage() {}
 
 func (x *RedriveDeadLettersResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[43]
+	mi := &file_kvraft_v1_message_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4965,7 +5388,7 @@ func (x *RedriveDeadLettersResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RedriveDeadLettersResponse.ProtoReflect.Descriptor instead.
 func (*RedriveDeadLettersResponse) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{43}
+	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *RedriveDeadLettersResponse) GetHeader() *ResponseHeader {
@@ -5006,7 +5429,7 @@ type DeleteDeadLettersRequest struct {
 
 func (x *DeleteDeadLettersRequest) Reset() {
 	*x = DeleteDeadLettersRequest{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[44]
+	mi := &file_kvraft_v1_message_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5018,7 +5441,7 @@ func (x *DeleteDeadLettersRequest) String() string {
 func (*DeleteDeadLettersRequest) ProtoMessage() {}
 
 func (x *DeleteDeadLettersRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[44]
+	mi := &file_kvraft_v1_message_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5031,7 +5454,7 @@ func (x *DeleteDeadLettersRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteDeadLettersRequest.ProtoReflect.Descriptor instead.
 func (*DeleteDeadLettersRequest) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{44}
+	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *DeleteDeadLettersRequest) GetUserId() string {
@@ -5075,7 +5498,7 @@ type DeleteDeadLettersResponse struct {
 
 func (x *DeleteDeadLettersResponse) Reset() {
 	*x = DeleteDeadLettersResponse{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[45]
+	mi := &file_kvraft_v1_message_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5087,7 +5510,7 @@ func (x *DeleteDeadLettersResponse) String() string {
 func (*DeleteDeadLettersResponse) ProtoMessage() {}
 
 func (x *DeleteDeadLettersResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[45]
+	mi := &file_kvraft_v1_message_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5100,7 +5523,7 @@ func (x *DeleteDeadLettersResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteDeadLettersResponse.ProtoReflect.Descriptor instead.
 func (*DeleteDeadLettersResponse) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{45}
+	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *DeleteDeadLettersResponse) GetHeader() *ResponseHeader {
@@ -5143,7 +5566,7 @@ type MarkReadRequest struct {
 
 func (x *MarkReadRequest) Reset() {
 	*x = MarkReadRequest{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[46]
+	mi := &file_kvraft_v1_message_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5155,7 +5578,7 @@ func (x *MarkReadRequest) String() string {
 func (*MarkReadRequest) ProtoMessage() {}
 
 func (x *MarkReadRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[46]
+	mi := &file_kvraft_v1_message_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5168,7 +5591,7 @@ func (x *MarkReadRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MarkReadRequest.ProtoReflect.Descriptor instead.
 func (*MarkReadRequest) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{46}
+	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *MarkReadRequest) GetUserId() string {
@@ -5264,7 +5687,7 @@ type MarkReadResponse struct {
 
 func (x *MarkReadResponse) Reset() {
 	*x = MarkReadResponse{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[47]
+	mi := &file_kvraft_v1_message_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5276,7 +5699,7 @@ func (x *MarkReadResponse) String() string {
 func (*MarkReadResponse) ProtoMessage() {}
 
 func (x *MarkReadResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[47]
+	mi := &file_kvraft_v1_message_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5289,7 +5712,7 @@ func (x *MarkReadResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MarkReadResponse.ProtoReflect.Descriptor instead.
 func (*MarkReadResponse) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{47}
+	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *MarkReadResponse) GetHeader() *ResponseHeader {
@@ -5374,7 +5797,7 @@ type ImportHistoryRequest struct {
 
 func (x *ImportHistoryRequest) Reset() {
 	*x = ImportHistoryRequest{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[48]
+	mi := &file_kvraft_v1_message_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5386,7 +5809,7 @@ func (x *ImportHistoryRequest) String() string {
 func (*ImportHistoryRequest) ProtoMessage() {}
 
 func (x *ImportHistoryRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[48]
+	mi := &file_kvraft_v1_message_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5399,7 +5822,7 @@ func (x *ImportHistoryRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ImportHistoryRequest.ProtoReflect.Descriptor instead.
 func (*ImportHistoryRequest) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{48}
+	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{52}
 }
 
 func (x *ImportHistoryRequest) GetUserId() string {
@@ -5544,7 +5967,7 @@ type ImportHistoryResponse struct {
 
 func (x *ImportHistoryResponse) Reset() {
 	*x = ImportHistoryResponse{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[49]
+	mi := &file_kvraft_v1_message_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5556,7 +5979,7 @@ func (x *ImportHistoryResponse) String() string {
 func (*ImportHistoryResponse) ProtoMessage() {}
 
 func (x *ImportHistoryResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[49]
+	mi := &file_kvraft_v1_message_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5569,7 +5992,7 @@ func (x *ImportHistoryResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ImportHistoryResponse.ProtoReflect.Descriptor instead.
 func (*ImportHistoryResponse) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{49}
+	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{53}
 }
 
 func (x *ImportHistoryResponse) GetHeader() *ResponseHeader {
@@ -5674,7 +6097,7 @@ type ClearConversationRequest struct {
 
 func (x *ClearConversationRequest) Reset() {
 	*x = ClearConversationRequest{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[50]
+	mi := &file_kvraft_v1_message_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5686,7 +6109,7 @@ func (x *ClearConversationRequest) String() string {
 func (*ClearConversationRequest) ProtoMessage() {}
 
 func (x *ClearConversationRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[50]
+	mi := &file_kvraft_v1_message_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5699,7 +6122,7 @@ func (x *ClearConversationRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ClearConversationRequest.ProtoReflect.Descriptor instead.
 func (*ClearConversationRequest) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{50}
+	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{54}
 }
 
 func (x *ClearConversationRequest) GetUserId() string {
@@ -5787,7 +6210,7 @@ type ClearConversationResponse struct {
 
 func (x *ClearConversationResponse) Reset() {
 	*x = ClearConversationResponse{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[51]
+	mi := &file_kvraft_v1_message_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5799,7 +6222,7 @@ func (x *ClearConversationResponse) String() string {
 func (*ClearConversationResponse) ProtoMessage() {}
 
 func (x *ClearConversationResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[51]
+	mi := &file_kvraft_v1_message_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5812,7 +6235,7 @@ func (x *ClearConversationResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ClearConversationResponse.ProtoReflect.Descriptor instead.
 func (*ClearConversationResponse) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{51}
+	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{55}
 }
 
 func (x *ClearConversationResponse) GetHeader() *ResponseHeader {
@@ -5845,7 +6268,7 @@ type PushToken struct {
 
 func (x *PushToken) Reset() {
 	*x = PushToken{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[52]
+	mi := &file_kvraft_v1_message_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5857,7 +6280,7 @@ func (x *PushToken) String() string {
 func (*PushToken) ProtoMessage() {}
 
 func (x *PushToken) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[52]
+	mi := &file_kvraft_v1_message_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5870,7 +6293,7 @@ func (x *PushToken) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PushToken.ProtoReflect.Descriptor instead.
 func (*PushToken) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{52}
+	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{56}
 }
 
 func (x *PushToken) GetProvider() string {
@@ -5913,7 +6336,7 @@ type SetPushTokenRequest struct {
 
 func (x *SetPushTokenRequest) Reset() {
 	*x = SetPushTokenRequest{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[53]
+	mi := &file_kvraft_v1_message_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5925,7 +6348,7 @@ func (x *SetPushTokenRequest) String() string {
 func (*SetPushTokenRequest) ProtoMessage() {}
 
 func (x *SetPushTokenRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[53]
+	mi := &file_kvraft_v1_message_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5938,7 +6361,7 @@ func (x *SetPushTokenRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetPushTokenRequest.ProtoReflect.Descriptor instead.
 func (*SetPushTokenRequest) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{53}
+	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{57}
 }
 
 func (x *SetPushTokenRequest) GetUserId() string {
@@ -5987,7 +6410,7 @@ type SetPushTokenResponse struct {
 
 func (x *SetPushTokenResponse) Reset() {
 	*x = SetPushTokenResponse{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[54]
+	mi := &file_kvraft_v1_message_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5999,7 +6422,7 @@ func (x *SetPushTokenResponse) String() string {
 func (*SetPushTokenResponse) ProtoMessage() {}
 
 func (x *SetPushTokenResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[54]
+	mi := &file_kvraft_v1_message_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6012,7 +6435,7 @@ func (x *SetPushTokenResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetPushTokenResponse.ProtoReflect.Descriptor instead.
 func (*SetPushTokenResponse) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{54}
+	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{58}
 }
 
 func (x *SetPushTokenResponse) GetHeader() *ResponseHeader {
@@ -6039,7 +6462,7 @@ type DeletePushTokenRequest struct {
 
 func (x *DeletePushTokenRequest) Reset() {
 	*x = DeletePushTokenRequest{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[55]
+	mi := &file_kvraft_v1_message_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6051,7 +6474,7 @@ func (x *DeletePushTokenRequest) String() string {
 func (*DeletePushTokenRequest) ProtoMessage() {}
 
 func (x *DeletePushTokenRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[55]
+	mi := &file_kvraft_v1_message_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6064,7 +6487,7 @@ func (x *DeletePushTokenRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeletePushTokenRequest.ProtoReflect.Descriptor instead.
 func (*DeletePushTokenRequest) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{55}
+	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{59}
 }
 
 func (x *DeletePushTokenRequest) GetUserId() string {
@@ -6108,7 +6531,7 @@ type DeletePushTokenResponse struct {
 
 func (x *DeletePushTokenResponse) Reset() {
 	*x = DeletePushTokenResponse{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[56]
+	mi := &file_kvraft_v1_message_proto_msgTypes[60]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6120,7 +6543,7 @@ func (x *DeletePushTokenResponse) String() string {
 func (*DeletePushTokenResponse) ProtoMessage() {}
 
 func (x *DeletePushTokenResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[56]
+	mi := &file_kvraft_v1_message_proto_msgTypes[60]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6133,7 +6556,7 @@ func (x *DeletePushTokenResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeletePushTokenResponse.ProtoReflect.Descriptor instead.
 func (*DeletePushTokenResponse) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{56}
+	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{60}
 }
 
 func (x *DeletePushTokenResponse) GetHeader() *ResponseHeader {
@@ -6194,7 +6617,7 @@ type PushEntry struct {
 
 func (x *PushEntry) Reset() {
 	*x = PushEntry{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[57]
+	mi := &file_kvraft_v1_message_proto_msgTypes[61]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6206,7 +6629,7 @@ func (x *PushEntry) String() string {
 func (*PushEntry) ProtoMessage() {}
 
 func (x *PushEntry) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[57]
+	mi := &file_kvraft_v1_message_proto_msgTypes[61]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6219,7 +6642,7 @@ func (x *PushEntry) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PushEntry.ProtoReflect.Descriptor instead.
 func (*PushEntry) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{57}
+	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{61}
 }
 
 func (x *PushEntry) GetUserId() string {
@@ -6333,7 +6756,7 @@ type LeasePushEntriesRequest struct {
 
 func (x *LeasePushEntriesRequest) Reset() {
 	*x = LeasePushEntriesRequest{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[58]
+	mi := &file_kvraft_v1_message_proto_msgTypes[62]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6345,7 +6768,7 @@ func (x *LeasePushEntriesRequest) String() string {
 func (*LeasePushEntriesRequest) ProtoMessage() {}
 
 func (x *LeasePushEntriesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[58]
+	mi := &file_kvraft_v1_message_proto_msgTypes[62]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6358,7 +6781,7 @@ func (x *LeasePushEntriesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LeasePushEntriesRequest.ProtoReflect.Descriptor instead.
 func (*LeasePushEntriesRequest) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{58}
+	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{62}
 }
 
 func (x *LeasePushEntriesRequest) GetMaxEntries() uint32 {
@@ -6425,7 +6848,7 @@ type LeasePushEntriesResponse struct {
 
 func (x *LeasePushEntriesResponse) Reset() {
 	*x = LeasePushEntriesResponse{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[59]
+	mi := &file_kvraft_v1_message_proto_msgTypes[63]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6437,7 +6860,7 @@ func (x *LeasePushEntriesResponse) String() string {
 func (*LeasePushEntriesResponse) ProtoMessage() {}
 
 func (x *LeasePushEntriesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[59]
+	mi := &file_kvraft_v1_message_proto_msgTypes[63]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6450,7 +6873,7 @@ func (x *LeasePushEntriesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LeasePushEntriesResponse.ProtoReflect.Descriptor instead.
 func (*LeasePushEntriesResponse) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{59}
+	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{63}
 }
 
 func (x *LeasePushEntriesResponse) GetHeader() *ResponseHeader {
@@ -6490,7 +6913,7 @@ type PushResult struct {
 
 func (x *PushResult) Reset() {
 	*x = PushResult{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[60]
+	mi := &file_kvraft_v1_message_proto_msgTypes[64]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6502,7 +6925,7 @@ func (x *PushResult) String() string {
 func (*PushResult) ProtoMessage() {}
 
 func (x *PushResult) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[60]
+	mi := &file_kvraft_v1_message_proto_msgTypes[64]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6515,7 +6938,7 @@ func (x *PushResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PushResult.ProtoReflect.Descriptor instead.
 func (*PushResult) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{60}
+	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{64}
 }
 
 func (x *PushResult) GetUserId() string {
@@ -6580,7 +7003,7 @@ type AcknowledgePushEntriesRequest struct {
 
 func (x *AcknowledgePushEntriesRequest) Reset() {
 	*x = AcknowledgePushEntriesRequest{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[61]
+	mi := &file_kvraft_v1_message_proto_msgTypes[65]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6592,7 +7015,7 @@ func (x *AcknowledgePushEntriesRequest) String() string {
 func (*AcknowledgePushEntriesRequest) ProtoMessage() {}
 
 func (x *AcknowledgePushEntriesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[61]
+	mi := &file_kvraft_v1_message_proto_msgTypes[65]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6605,7 +7028,7 @@ func (x *AcknowledgePushEntriesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AcknowledgePushEntriesRequest.ProtoReflect.Descriptor instead.
 func (*AcknowledgePushEntriesRequest) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{61}
+	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{65}
 }
 
 func (x *AcknowledgePushEntriesRequest) GetResults() []*PushResult {
@@ -6635,7 +7058,7 @@ type AcknowledgePushEntriesResponse struct {
 
 func (x *AcknowledgePushEntriesResponse) Reset() {
 	*x = AcknowledgePushEntriesResponse{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[62]
+	mi := &file_kvraft_v1_message_proto_msgTypes[66]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6647,7 +7070,7 @@ func (x *AcknowledgePushEntriesResponse) String() string {
 func (*AcknowledgePushEntriesResponse) ProtoMessage() {}
 
 func (x *AcknowledgePushEntriesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[62]
+	mi := &file_kvraft_v1_message_proto_msgTypes[66]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6660,7 +7083,7 @@ func (x *AcknowledgePushEntriesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AcknowledgePushEntriesResponse.ProtoReflect.Descriptor instead.
 func (*AcknowledgePushEntriesResponse) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{62}
+	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{66}
 }
 
 func (x *AcknowledgePushEntriesResponse) GetHeader() *ResponseHeader {
@@ -6704,7 +7127,7 @@ type Media struct {
 
 func (x *Media) Reset() {
 	*x = Media{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[63]
+	mi := &file_kvraft_v1_message_proto_msgTypes[67]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6716,7 +7139,7 @@ func (x *Media) String() string {
 func (*Media) ProtoMessage() {}
 
 func (x *Media) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[63]
+	mi := &file_kvraft_v1_message_proto_msgTypes[67]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6729,7 +7152,7 @@ func (x *Media) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Media.ProtoReflect.Descriptor instead.
 func (*Media) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{63}
+	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{67}
 }
 
 func (x *Media) GetUserId() string {
@@ -6801,7 +7224,7 @@ type DeleteMediaRequest struct {
 
 func (x *DeleteMediaRequest) Reset() {
 	*x = DeleteMediaRequest{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[64]
+	mi := &file_kvraft_v1_message_proto_msgTypes[68]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6813,7 +7236,7 @@ func (x *DeleteMediaRequest) String() string {
 func (*DeleteMediaRequest) ProtoMessage() {}
 
 func (x *DeleteMediaRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[64]
+	mi := &file_kvraft_v1_message_proto_msgTypes[68]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6826,7 +7249,7 @@ func (x *DeleteMediaRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteMediaRequest.ProtoReflect.Descriptor instead.
 func (*DeleteMediaRequest) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{64}
+	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{68}
 }
 
 func (x *DeleteMediaRequest) GetUserId() string {
@@ -6870,7 +7293,7 @@ type DeleteMediaResponse struct {
 
 func (x *DeleteMediaResponse) Reset() {
 	*x = DeleteMediaResponse{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[65]
+	mi := &file_kvraft_v1_message_proto_msgTypes[69]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6882,7 +7305,7 @@ func (x *DeleteMediaResponse) String() string {
 func (*DeleteMediaResponse) ProtoMessage() {}
 
 func (x *DeleteMediaResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[65]
+	mi := &file_kvraft_v1_message_proto_msgTypes[69]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6895,7 +7318,7 @@ func (x *DeleteMediaResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteMediaResponse.ProtoReflect.Descriptor instead.
 func (*DeleteMediaResponse) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{65}
+	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{69}
 }
 
 func (x *DeleteMediaResponse) GetHeader() *ResponseHeader {
@@ -6949,7 +7372,7 @@ type ReserveMediaCommand struct {
 
 func (x *ReserveMediaCommand) Reset() {
 	*x = ReserveMediaCommand{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[66]
+	mi := &file_kvraft_v1_message_proto_msgTypes[70]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6961,7 +7384,7 @@ func (x *ReserveMediaCommand) String() string {
 func (*ReserveMediaCommand) ProtoMessage() {}
 
 func (x *ReserveMediaCommand) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[66]
+	mi := &file_kvraft_v1_message_proto_msgTypes[70]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6974,7 +7397,7 @@ func (x *ReserveMediaCommand) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReserveMediaCommand.ProtoReflect.Descriptor instead.
 func (*ReserveMediaCommand) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{66}
+	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{70}
 }
 
 func (x *ReserveMediaCommand) GetUserId() string {
@@ -7079,7 +7502,7 @@ type ReserveMediaResponse struct {
 
 func (x *ReserveMediaResponse) Reset() {
 	*x = ReserveMediaResponse{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[67]
+	mi := &file_kvraft_v1_message_proto_msgTypes[71]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7091,7 +7514,7 @@ func (x *ReserveMediaResponse) String() string {
 func (*ReserveMediaResponse) ProtoMessage() {}
 
 func (x *ReserveMediaResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[67]
+	mi := &file_kvraft_v1_message_proto_msgTypes[71]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7104,7 +7527,7 @@ func (x *ReserveMediaResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReserveMediaResponse.ProtoReflect.Descriptor instead.
 func (*ReserveMediaResponse) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{67}
+	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{71}
 }
 
 func (x *ReserveMediaResponse) GetMedia() *Media {
@@ -7147,7 +7570,7 @@ type UpdateUploadCommand struct {
 
 func (x *UpdateUploadCommand) Reset() {
 	*x = UpdateUploadCommand{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[68]
+	mi := &file_kvraft_v1_message_proto_msgTypes[72]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7159,7 +7582,7 @@ func (x *UpdateUploadCommand) String() string {
 func (*UpdateUploadCommand) ProtoMessage() {}
 
 func (x *UpdateUploadCommand) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[68]
+	mi := &file_kvraft_v1_message_proto_msgTypes[72]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7172,7 +7595,7 @@ func (x *UpdateUploadCommand) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateUploadCommand.ProtoReflect.Descriptor instead.
 func (*UpdateUploadCommand) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{68}
+	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{72}
 }
 
 func (x *UpdateUploadCommand) GetUserId() string {
@@ -7263,7 +7686,7 @@ type UpdateUploadResponse struct {
 
 func (x *UpdateUploadResponse) Reset() {
 	*x = UpdateUploadResponse{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[69]
+	mi := &file_kvraft_v1_message_proto_msgTypes[73]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7275,7 +7698,7 @@ func (x *UpdateUploadResponse) String() string {
 func (*UpdateUploadResponse) ProtoMessage() {}
 
 func (x *UpdateUploadResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[69]
+	mi := &file_kvraft_v1_message_proto_msgTypes[73]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7288,7 +7711,7 @@ func (x *UpdateUploadResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateUploadResponse.ProtoReflect.Descriptor instead.
 func (*UpdateUploadResponse) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{69}
+	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{73}
 }
 
 func (x *UpdateUploadResponse) GetMedia() *Media {
@@ -7313,7 +7736,7 @@ type BindMediaStoreCommand struct {
 
 func (x *BindMediaStoreCommand) Reset() {
 	*x = BindMediaStoreCommand{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[70]
+	mi := &file_kvraft_v1_message_proto_msgTypes[74]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7325,7 +7748,7 @@ func (x *BindMediaStoreCommand) String() string {
 func (*BindMediaStoreCommand) ProtoMessage() {}
 
 func (x *BindMediaStoreCommand) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[70]
+	mi := &file_kvraft_v1_message_proto_msgTypes[74]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7338,7 +7761,7 @@ func (x *BindMediaStoreCommand) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BindMediaStoreCommand.ProtoReflect.Descriptor instead.
 func (*BindMediaStoreCommand) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{70}
+	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{74}
 }
 
 func (x *BindMediaStoreCommand) GetStoreId() []byte {
@@ -7371,7 +7794,7 @@ type BindMediaStoreResponse struct {
 
 func (x *BindMediaStoreResponse) Reset() {
 	*x = BindMediaStoreResponse{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[71]
+	mi := &file_kvraft_v1_message_proto_msgTypes[75]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7383,7 +7806,7 @@ func (x *BindMediaStoreResponse) String() string {
 func (*BindMediaStoreResponse) ProtoMessage() {}
 
 func (x *BindMediaStoreResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[71]
+	mi := &file_kvraft_v1_message_proto_msgTypes[75]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7396,7 +7819,7 @@ func (x *BindMediaStoreResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BindMediaStoreResponse.ProtoReflect.Descriptor instead.
 func (*BindMediaStoreResponse) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{71}
+	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{75}
 }
 
 // Internal: removes objects from the garbage list after their deletion from the store.
@@ -7410,7 +7833,7 @@ type ForgetMediaCommand struct {
 
 func (x *ForgetMediaCommand) Reset() {
 	*x = ForgetMediaCommand{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[72]
+	mi := &file_kvraft_v1_message_proto_msgTypes[76]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7422,7 +7845,7 @@ func (x *ForgetMediaCommand) String() string {
 func (*ForgetMediaCommand) ProtoMessage() {}
 
 func (x *ForgetMediaCommand) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[72]
+	mi := &file_kvraft_v1_message_proto_msgTypes[76]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7435,7 +7858,7 @@ func (x *ForgetMediaCommand) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ForgetMediaCommand.ProtoReflect.Descriptor instead.
 func (*ForgetMediaCommand) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{72}
+	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{76}
 }
 
 func (x *ForgetMediaCommand) GetEntries() [][]byte {
@@ -7454,7 +7877,7 @@ type ForgetMediaResponse struct {
 
 func (x *ForgetMediaResponse) Reset() {
 	*x = ForgetMediaResponse{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[73]
+	mi := &file_kvraft_v1_message_proto_msgTypes[77]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7466,7 +7889,7 @@ func (x *ForgetMediaResponse) String() string {
 func (*ForgetMediaResponse) ProtoMessage() {}
 
 func (x *ForgetMediaResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[73]
+	mi := &file_kvraft_v1_message_proto_msgTypes[77]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7479,7 +7902,7 @@ func (x *ForgetMediaResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ForgetMediaResponse.ProtoReflect.Descriptor instead.
 func (*ForgetMediaResponse) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{73}
+	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{77}
 }
 
 // A named selection of events of the change feed.
@@ -7503,7 +7926,7 @@ type Subscription struct {
 
 func (x *Subscription) Reset() {
 	*x = Subscription{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[74]
+	mi := &file_kvraft_v1_message_proto_msgTypes[78]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7515,7 +7938,7 @@ func (x *Subscription) String() string {
 func (*Subscription) ProtoMessage() {}
 
 func (x *Subscription) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[74]
+	mi := &file_kvraft_v1_message_proto_msgTypes[78]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7528,7 +7951,7 @@ func (x *Subscription) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Subscription.ProtoReflect.Descriptor instead.
 func (*Subscription) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{74}
+	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{78}
 }
 
 func (x *Subscription) GetName() string {
@@ -7613,7 +8036,7 @@ type ChangeEvent struct {
 
 func (x *ChangeEvent) Reset() {
 	*x = ChangeEvent{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[75]
+	mi := &file_kvraft_v1_message_proto_msgTypes[79]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7625,7 +8048,7 @@ func (x *ChangeEvent) String() string {
 func (*ChangeEvent) ProtoMessage() {}
 
 func (x *ChangeEvent) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[75]
+	mi := &file_kvraft_v1_message_proto_msgTypes[79]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7638,7 +8061,7 @@ func (x *ChangeEvent) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChangeEvent.ProtoReflect.Descriptor instead.
 func (*ChangeEvent) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{75}
+	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{79}
 }
 
 func (x *ChangeEvent) GetKind() ChangeKind {
@@ -7767,7 +8190,7 @@ type ChangeBatch struct {
 
 func (x *ChangeBatch) Reset() {
 	*x = ChangeBatch{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[76]
+	mi := &file_kvraft_v1_message_proto_msgTypes[80]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7779,7 +8202,7 @@ func (x *ChangeBatch) String() string {
 func (*ChangeBatch) ProtoMessage() {}
 
 func (x *ChangeBatch) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[76]
+	mi := &file_kvraft_v1_message_proto_msgTypes[80]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7792,7 +8215,7 @@ func (x *ChangeBatch) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChangeBatch.ProtoReflect.Descriptor instead.
 func (*ChangeBatch) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{76}
+	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{80}
 }
 
 func (x *ChangeBatch) GetPartition() uint32 {
@@ -7838,7 +8261,7 @@ type AcknowledgeChangesRequest struct {
 
 func (x *AcknowledgeChangesRequest) Reset() {
 	*x = AcknowledgeChangesRequest{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[77]
+	mi := &file_kvraft_v1_message_proto_msgTypes[81]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7850,7 +8273,7 @@ func (x *AcknowledgeChangesRequest) String() string {
 func (*AcknowledgeChangesRequest) ProtoMessage() {}
 
 func (x *AcknowledgeChangesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[77]
+	mi := &file_kvraft_v1_message_proto_msgTypes[81]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7863,7 +8286,7 @@ func (x *AcknowledgeChangesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AcknowledgeChangesRequest.ProtoReflect.Descriptor instead.
 func (*AcknowledgeChangesRequest) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{77}
+	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{81}
 }
 
 func (x *AcknowledgeChangesRequest) GetSubscription() string {
@@ -7902,7 +8325,7 @@ type ChangeResult struct {
 
 func (x *ChangeResult) Reset() {
 	*x = ChangeResult{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[78]
+	mi := &file_kvraft_v1_message_proto_msgTypes[82]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7914,7 +8337,7 @@ func (x *ChangeResult) String() string {
 func (*ChangeResult) ProtoMessage() {}
 
 func (x *ChangeResult) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[78]
+	mi := &file_kvraft_v1_message_proto_msgTypes[82]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7927,7 +8350,7 @@ func (x *ChangeResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChangeResult.ProtoReflect.Descriptor instead.
 func (*ChangeResult) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{78}
+	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{82}
 }
 
 func (x *ChangeResult) GetPartition() uint32 {
@@ -7964,7 +8387,7 @@ type AcknowledgeChangesResponse struct {
 
 func (x *AcknowledgeChangesResponse) Reset() {
 	*x = AcknowledgeChangesResponse{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[79]
+	mi := &file_kvraft_v1_message_proto_msgTypes[83]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7976,7 +8399,7 @@ func (x *AcknowledgeChangesResponse) String() string {
 func (*AcknowledgeChangesResponse) ProtoMessage() {}
 
 func (x *AcknowledgeChangesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[79]
+	mi := &file_kvraft_v1_message_proto_msgTypes[83]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7989,7 +8412,7 @@ func (x *AcknowledgeChangesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AcknowledgeChangesResponse.ProtoReflect.Descriptor instead.
 func (*AcknowledgeChangesResponse) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{79}
+	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{83}
 }
 
 func (x *AcknowledgeChangesResponse) GetHeader() *ResponseHeader {
@@ -8017,7 +8440,7 @@ type UpdateSubscriptionCommand struct {
 
 func (x *UpdateSubscriptionCommand) Reset() {
 	*x = UpdateSubscriptionCommand{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[80]
+	mi := &file_kvraft_v1_message_proto_msgTypes[84]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8029,7 +8452,7 @@ func (x *UpdateSubscriptionCommand) String() string {
 func (*UpdateSubscriptionCommand) ProtoMessage() {}
 
 func (x *UpdateSubscriptionCommand) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[80]
+	mi := &file_kvraft_v1_message_proto_msgTypes[84]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8042,7 +8465,7 @@ func (x *UpdateSubscriptionCommand) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateSubscriptionCommand.ProtoReflect.Descriptor instead.
 func (*UpdateSubscriptionCommand) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{80}
+	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{84}
 }
 
 func (x *UpdateSubscriptionCommand) GetSubscription() *Subscription {
@@ -8063,7 +8486,7 @@ type UpdateSubscriptionResult struct {
 
 func (x *UpdateSubscriptionResult) Reset() {
 	*x = UpdateSubscriptionResult{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[81]
+	mi := &file_kvraft_v1_message_proto_msgTypes[85]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8075,7 +8498,7 @@ func (x *UpdateSubscriptionResult) String() string {
 func (*UpdateSubscriptionResult) ProtoMessage() {}
 
 func (x *UpdateSubscriptionResult) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[81]
+	mi := &file_kvraft_v1_message_proto_msgTypes[85]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8088,7 +8511,7 @@ func (x *UpdateSubscriptionResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateSubscriptionResult.ProtoReflect.Descriptor instead.
 func (*UpdateSubscriptionResult) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{81}
+	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{85}
 }
 
 func (x *UpdateSubscriptionResult) GetSubscription() *Subscription {
@@ -8109,7 +8532,7 @@ type DeleteSubscriptionCommand struct {
 
 func (x *DeleteSubscriptionCommand) Reset() {
 	*x = DeleteSubscriptionCommand{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[82]
+	mi := &file_kvraft_v1_message_proto_msgTypes[86]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8121,7 +8544,7 @@ func (x *DeleteSubscriptionCommand) String() string {
 func (*DeleteSubscriptionCommand) ProtoMessage() {}
 
 func (x *DeleteSubscriptionCommand) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[82]
+	mi := &file_kvraft_v1_message_proto_msgTypes[86]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8134,7 +8557,7 @@ func (x *DeleteSubscriptionCommand) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteSubscriptionCommand.ProtoReflect.Descriptor instead.
 func (*DeleteSubscriptionCommand) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{82}
+	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{86}
 }
 
 func (x *DeleteSubscriptionCommand) GetSubscription() string {
@@ -8155,7 +8578,7 @@ type DeleteSubscriptionResult struct {
 
 func (x *DeleteSubscriptionResult) Reset() {
 	*x = DeleteSubscriptionResult{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[83]
+	mi := &file_kvraft_v1_message_proto_msgTypes[87]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8167,7 +8590,7 @@ func (x *DeleteSubscriptionResult) String() string {
 func (*DeleteSubscriptionResult) ProtoMessage() {}
 
 func (x *DeleteSubscriptionResult) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[83]
+	mi := &file_kvraft_v1_message_proto_msgTypes[87]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8180,7 +8603,7 @@ func (x *DeleteSubscriptionResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteSubscriptionResult.ProtoReflect.Descriptor instead.
 func (*DeleteSubscriptionResult) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{83}
+	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{87}
 }
 
 func (x *DeleteSubscriptionResult) GetDeleted() bool {
@@ -8205,7 +8628,7 @@ type LeaseChangesCommand struct {
 
 func (x *LeaseChangesCommand) Reset() {
 	*x = LeaseChangesCommand{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[84]
+	mi := &file_kvraft_v1_message_proto_msgTypes[88]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8217,7 +8640,7 @@ func (x *LeaseChangesCommand) String() string {
 func (*LeaseChangesCommand) ProtoMessage() {}
 
 func (x *LeaseChangesCommand) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[84]
+	mi := &file_kvraft_v1_message_proto_msgTypes[88]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8230,7 +8653,7 @@ func (x *LeaseChangesCommand) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LeaseChangesCommand.ProtoReflect.Descriptor instead.
 func (*LeaseChangesCommand) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{84}
+	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{88}
 }
 
 func (x *LeaseChangesCommand) GetSubscription() string {
@@ -8265,7 +8688,7 @@ type LeaseChangesResult struct {
 
 func (x *LeaseChangesResult) Reset() {
 	*x = LeaseChangesResult{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[85]
+	mi := &file_kvraft_v1_message_proto_msgTypes[89]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8277,7 +8700,7 @@ func (x *LeaseChangesResult) String() string {
 func (*LeaseChangesResult) ProtoMessage() {}
 
 func (x *LeaseChangesResult) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[85]
+	mi := &file_kvraft_v1_message_proto_msgTypes[89]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8290,7 +8713,7 @@ func (x *LeaseChangesResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LeaseChangesResult.ProtoReflect.Descriptor instead.
 func (*LeaseChangesResult) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{85}
+	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{89}
 }
 
 func (x *LeaseChangesResult) GetBatches() []*ChangeBatch {
@@ -8315,7 +8738,7 @@ type MessageEvent_Reacted struct {
 
 func (x *MessageEvent_Reacted) Reset() {
 	*x = MessageEvent_Reacted{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[86]
+	mi := &file_kvraft_v1_message_proto_msgTypes[90]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8327,7 +8750,7 @@ func (x *MessageEvent_Reacted) String() string {
 func (*MessageEvent_Reacted) ProtoMessage() {}
 
 func (x *MessageEvent_Reacted) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[86]
+	mi := &file_kvraft_v1_message_proto_msgTypes[90]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8374,7 +8797,7 @@ type MessageEvent_LowPrekeys struct {
 
 func (x *MessageEvent_LowPrekeys) Reset() {
 	*x = MessageEvent_LowPrekeys{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[87]
+	mi := &file_kvraft_v1_message_proto_msgTypes[91]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8386,7 +8809,7 @@ func (x *MessageEvent_LowPrekeys) String() string {
 func (*MessageEvent_LowPrekeys) ProtoMessage() {}
 
 func (x *MessageEvent_LowPrekeys) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[87]
+	mi := &file_kvraft_v1_message_proto_msgTypes[91]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8419,7 +8842,7 @@ type MessageEvent_DirectoryChanged struct {
 
 func (x *MessageEvent_DirectoryChanged) Reset() {
 	*x = MessageEvent_DirectoryChanged{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[88]
+	mi := &file_kvraft_v1_message_proto_msgTypes[92]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8431,7 +8854,7 @@ func (x *MessageEvent_DirectoryChanged) String() string {
 func (*MessageEvent_DirectoryChanged) ProtoMessage() {}
 
 func (x *MessageEvent_DirectoryChanged) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[88]
+	mi := &file_kvraft_v1_message_proto_msgTypes[92]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8481,7 +8904,7 @@ type MessageEvent_Synchronize struct {
 
 func (x *MessageEvent_Synchronize) Reset() {
 	*x = MessageEvent_Synchronize{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[89]
+	mi := &file_kvraft_v1_message_proto_msgTypes[93]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8493,7 +8916,7 @@ func (x *MessageEvent_Synchronize) String() string {
 func (*MessageEvent_Synchronize) ProtoMessage() {}
 
 func (x *MessageEvent_Synchronize) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[89]
+	mi := &file_kvraft_v1_message_proto_msgTypes[93]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8593,7 +9016,7 @@ type MessageEvent_GroupUpdate struct {
 
 func (x *MessageEvent_GroupUpdate) Reset() {
 	*x = MessageEvent_GroupUpdate{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[90]
+	mi := &file_kvraft_v1_message_proto_msgTypes[94]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8605,7 +9028,7 @@ func (x *MessageEvent_GroupUpdate) String() string {
 func (*MessageEvent_GroupUpdate) ProtoMessage() {}
 
 func (x *MessageEvent_GroupUpdate) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[90]
+	mi := &file_kvraft_v1_message_proto_msgTypes[94]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8646,7 +9069,7 @@ type MessageEvent_Cleared struct {
 
 func (x *MessageEvent_Cleared) Reset() {
 	*x = MessageEvent_Cleared{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[91]
+	mi := &file_kvraft_v1_message_proto_msgTypes[95]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8658,7 +9081,7 @@ func (x *MessageEvent_Cleared) String() string {
 func (*MessageEvent_Cleared) ProtoMessage() {}
 
 func (x *MessageEvent_Cleared) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[91]
+	mi := &file_kvraft_v1_message_proto_msgTypes[95]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8696,7 +9119,7 @@ type MessageEvent_Target struct {
 
 func (x *MessageEvent_Target) Reset() {
 	*x = MessageEvent_Target{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[92]
+	mi := &file_kvraft_v1_message_proto_msgTypes[96]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8708,7 +9131,7 @@ func (x *MessageEvent_Target) String() string {
 func (*MessageEvent_Target) ProtoMessage() {}
 
 func (x *MessageEvent_Target) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[92]
+	mi := &file_kvraft_v1_message_proto_msgTypes[96]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8756,7 +9179,7 @@ type MessageEvent_Read struct {
 
 func (x *MessageEvent_Read) Reset() {
 	*x = MessageEvent_Read{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[93]
+	mi := &file_kvraft_v1_message_proto_msgTypes[97]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8768,7 +9191,7 @@ func (x *MessageEvent_Read) String() string {
 func (*MessageEvent_Read) ProtoMessage() {}
 
 func (x *MessageEvent_Read) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[93]
+	mi := &file_kvraft_v1_message_proto_msgTypes[97]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8802,7 +9225,7 @@ type MessageEvent_Delivered struct {
 
 func (x *MessageEvent_Delivered) Reset() {
 	*x = MessageEvent_Delivered{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[94]
+	mi := &file_kvraft_v1_message_proto_msgTypes[98]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8814,7 +9237,7 @@ func (x *MessageEvent_Delivered) String() string {
 func (*MessageEvent_Delivered) ProtoMessage() {}
 
 func (x *MessageEvent_Delivered) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[94]
+	mi := &file_kvraft_v1_message_proto_msgTypes[98]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8854,7 +9277,7 @@ type MessageEvent_Membership struct {
 
 func (x *MessageEvent_Membership) Reset() {
 	*x = MessageEvent_Membership{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[95]
+	mi := &file_kvraft_v1_message_proto_msgTypes[99]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8866,7 +9289,7 @@ func (x *MessageEvent_Membership) String() string {
 func (*MessageEvent_Membership) ProtoMessage() {}
 
 func (x *MessageEvent_Membership) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[95]
+	mi := &file_kvraft_v1_message_proto_msgTypes[99]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8923,7 +9346,7 @@ type Reactions_Count struct {
 
 func (x *Reactions_Count) Reset() {
 	*x = Reactions_Count{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[96]
+	mi := &file_kvraft_v1_message_proto_msgTypes[100]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8935,7 +9358,7 @@ func (x *Reactions_Count) String() string {
 func (*Reactions_Count) ProtoMessage() {}
 
 func (x *Reactions_Count) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[96]
+	mi := &file_kvraft_v1_message_proto_msgTypes[100]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8981,7 +9404,7 @@ type BatchSendMessagesResponse_Result struct {
 
 func (x *BatchSendMessagesResponse_Result) Reset() {
 	*x = BatchSendMessagesResponse_Result{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[97]
+	mi := &file_kvraft_v1_message_proto_msgTypes[101]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8993,7 +9416,7 @@ func (x *BatchSendMessagesResponse_Result) String() string {
 func (*BatchSendMessagesResponse_Result) ProtoMessage() {}
 
 func (x *BatchSendMessagesResponse_Result) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[97]
+	mi := &file_kvraft_v1_message_proto_msgTypes[101]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9071,9 +9494,9 @@ type ReceiveCommand_Attach struct {
 	// message is always sent.
 	WindowBytes uint32 `protobuf:"varint,6,opt,name=window_bytes,json=windowBytes,proto3" json:"window_bytes,omitempty"`
 	// Counts a failed delivery of the oldest unanswered message if the attachment ends by a detach,
-	// a lost connection, SLOW_CONSUMER, a takeover or the expiry of its session. A message on which
-	// a worker keeps crashing then becomes a dead letter. A leader change or a node shutdown never
-	// counts. The legacy lifetime policy implies this, except for a detach.
+	// a lost connection, SLOW_CONSUMER or the expiry of its session. A message on which a receiver
+	// keeps crashing then becomes a dead letter. A takeover, a leader change or a node shutdown does
+	// not count. The legacy lifetime policy implies this, except for a detach, and also counts a takeover.
 	FailOnDisconnect bool `protobuf:"varint,7,opt,name=fail_on_disconnect,json=failOnDisconnect,proto3" json:"fail_on_disconnect,omitempty"`
 	// Whether to deliver `reacted` events, which are ephemeral. If the device may have missed any while
 	// attached, it receives an ephemeral `synchronize` event.
@@ -9088,7 +9511,7 @@ type ReceiveCommand_Attach struct {
 
 func (x *ReceiveCommand_Attach) Reset() {
 	*x = ReceiveCommand_Attach{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[99]
+	mi := &file_kvraft_v1_message_proto_msgTypes[103]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9100,7 +9523,7 @@ func (x *ReceiveCommand_Attach) String() string {
 func (*ReceiveCommand_Attach) ProtoMessage() {}
 
 func (x *ReceiveCommand_Attach) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[99]
+	mi := &file_kvraft_v1_message_proto_msgTypes[103]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9197,7 +9620,7 @@ type ReceiveCommand_Acknowledge struct {
 
 func (x *ReceiveCommand_Acknowledge) Reset() {
 	*x = ReceiveCommand_Acknowledge{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[100]
+	mi := &file_kvraft_v1_message_proto_msgTypes[104]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9209,7 +9632,7 @@ func (x *ReceiveCommand_Acknowledge) String() string {
 func (*ReceiveCommand_Acknowledge) ProtoMessage() {}
 
 func (x *ReceiveCommand_Acknowledge) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[100]
+	mi := &file_kvraft_v1_message_proto_msgTypes[104]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9266,7 +9689,7 @@ type ReceiveCommand_Detach struct {
 
 func (x *ReceiveCommand_Detach) Reset() {
 	*x = ReceiveCommand_Detach{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[101]
+	mi := &file_kvraft_v1_message_proto_msgTypes[105]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9278,7 +9701,7 @@ func (x *ReceiveCommand_Detach) String() string {
 func (*ReceiveCommand_Detach) ProtoMessage() {}
 
 func (x *ReceiveCommand_Detach) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[101]
+	mi := &file_kvraft_v1_message_proto_msgTypes[105]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9327,7 +9750,7 @@ type ReceiveEvent_Attached struct {
 
 func (x *ReceiveEvent_Attached) Reset() {
 	*x = ReceiveEvent_Attached{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[102]
+	mi := &file_kvraft_v1_message_proto_msgTypes[106]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9339,7 +9762,7 @@ func (x *ReceiveEvent_Attached) String() string {
 func (*ReceiveEvent_Attached) ProtoMessage() {}
 
 func (x *ReceiveEvent_Attached) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[102]
+	mi := &file_kvraft_v1_message_proto_msgTypes[106]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9396,7 +9819,7 @@ type ReceiveEvent_AckConfirmed struct {
 
 func (x *ReceiveEvent_AckConfirmed) Reset() {
 	*x = ReceiveEvent_AckConfirmed{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[103]
+	mi := &file_kvraft_v1_message_proto_msgTypes[107]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9408,7 +9831,7 @@ func (x *ReceiveEvent_AckConfirmed) String() string {
 func (*ReceiveEvent_AckConfirmed) ProtoMessage() {}
 
 func (x *ReceiveEvent_AckConfirmed) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[103]
+	mi := &file_kvraft_v1_message_proto_msgTypes[107]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9448,7 +9871,7 @@ type ReceiveEvent_QueueEmpty struct {
 
 func (x *ReceiveEvent_QueueEmpty) Reset() {
 	*x = ReceiveEvent_QueueEmpty{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[104]
+	mi := &file_kvraft_v1_message_proto_msgTypes[108]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9460,7 +9883,7 @@ func (x *ReceiveEvent_QueueEmpty) String() string {
 func (*ReceiveEvent_QueueEmpty) ProtoMessage() {}
 
 func (x *ReceiveEvent_QueueEmpty) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[104]
+	mi := &file_kvraft_v1_message_proto_msgTypes[108]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9493,7 +9916,7 @@ type ReceiveEvent_CommandRefused struct {
 
 func (x *ReceiveEvent_CommandRefused) Reset() {
 	*x = ReceiveEvent_CommandRefused{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[105]
+	mi := &file_kvraft_v1_message_proto_msgTypes[109]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9505,7 +9928,7 @@ func (x *ReceiveEvent_CommandRefused) String() string {
 func (*ReceiveEvent_CommandRefused) ProtoMessage() {}
 
 func (x *ReceiveEvent_CommandRefused) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[105]
+	mi := &file_kvraft_v1_message_proto_msgTypes[109]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9562,7 +9985,7 @@ type ReceiveEvent_Closed struct {
 
 func (x *ReceiveEvent_Closed) Reset() {
 	*x = ReceiveEvent_Closed{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[106]
+	mi := &file_kvraft_v1_message_proto_msgTypes[110]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9574,7 +9997,7 @@ func (x *ReceiveEvent_Closed) String() string {
 func (*ReceiveEvent_Closed) ProtoMessage() {}
 
 func (x *ReceiveEvent_Closed) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[106]
+	mi := &file_kvraft_v1_message_proto_msgTypes[110]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9642,7 +10065,7 @@ type ImportHistoryRequest_Item struct {
 
 func (x *ImportHistoryRequest_Item) Reset() {
 	*x = ImportHistoryRequest_Item{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[107]
+	mi := &file_kvraft_v1_message_proto_msgTypes[111]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9654,7 +10077,7 @@ func (x *ImportHistoryRequest_Item) String() string {
 func (*ImportHistoryRequest_Item) ProtoMessage() {}
 
 func (x *ImportHistoryRequest_Item) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[107]
+	mi := &file_kvraft_v1_message_proto_msgTypes[111]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9667,7 +10090,7 @@ func (x *ImportHistoryRequest_Item) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ImportHistoryRequest_Item.ProtoReflect.Descriptor instead.
 func (*ImportHistoryRequest_Item) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{48, 0}
+	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{52, 0}
 }
 
 func (x *ImportHistoryRequest_Item) GetMessage() *Message {
@@ -9704,7 +10127,7 @@ type ImportHistoryRequest_Reaction struct {
 
 func (x *ImportHistoryRequest_Reaction) Reset() {
 	*x = ImportHistoryRequest_Reaction{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[108]
+	mi := &file_kvraft_v1_message_proto_msgTypes[112]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9716,7 +10139,7 @@ func (x *ImportHistoryRequest_Reaction) String() string {
 func (*ImportHistoryRequest_Reaction) ProtoMessage() {}
 
 func (x *ImportHistoryRequest_Reaction) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[108]
+	mi := &file_kvraft_v1_message_proto_msgTypes[112]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9729,7 +10152,7 @@ func (x *ImportHistoryRequest_Reaction) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ImportHistoryRequest_Reaction.ProtoReflect.Descriptor instead.
 func (*ImportHistoryRequest_Reaction) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{48, 1}
+	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{52, 1}
 }
 
 func (x *ImportHistoryRequest_Reaction) GetUserId() string {
@@ -9759,7 +10182,7 @@ type ImportHistoryRequest_ReadTime struct {
 
 func (x *ImportHistoryRequest_ReadTime) Reset() {
 	*x = ImportHistoryRequest_ReadTime{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[109]
+	mi := &file_kvraft_v1_message_proto_msgTypes[113]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9771,7 +10194,7 @@ func (x *ImportHistoryRequest_ReadTime) String() string {
 func (*ImportHistoryRequest_ReadTime) ProtoMessage() {}
 
 func (x *ImportHistoryRequest_ReadTime) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[109]
+	mi := &file_kvraft_v1_message_proto_msgTypes[113]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9784,7 +10207,7 @@ func (x *ImportHistoryRequest_ReadTime) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ImportHistoryRequest_ReadTime.ProtoReflect.Descriptor instead.
 func (*ImportHistoryRequest_ReadTime) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{48, 2}
+	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{52, 2}
 }
 
 func (x *ImportHistoryRequest_ReadTime) GetUserId() string {
@@ -9818,7 +10241,7 @@ type ImportHistoryResponse_Limit struct {
 
 func (x *ImportHistoryResponse_Limit) Reset() {
 	*x = ImportHistoryResponse_Limit{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[110]
+	mi := &file_kvraft_v1_message_proto_msgTypes[114]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9830,7 +10253,7 @@ func (x *ImportHistoryResponse_Limit) String() string {
 func (*ImportHistoryResponse_Limit) ProtoMessage() {}
 
 func (x *ImportHistoryResponse_Limit) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[110]
+	mi := &file_kvraft_v1_message_proto_msgTypes[114]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9843,7 +10266,7 @@ func (x *ImportHistoryResponse_Limit) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ImportHistoryResponse_Limit.ProtoReflect.Descriptor instead.
 func (*ImportHistoryResponse_Limit) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{49, 0}
+	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{53, 0}
 }
 
 func (x *ImportHistoryResponse_Limit) GetKind() ImportHistoryResponse_Limit_Kind {
@@ -9897,7 +10320,7 @@ type PushEntry_Alert struct {
 
 func (x *PushEntry_Alert) Reset() {
 	*x = PushEntry_Alert{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[111]
+	mi := &file_kvraft_v1_message_proto_msgTypes[115]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9909,7 +10332,7 @@ func (x *PushEntry_Alert) String() string {
 func (*PushEntry_Alert) ProtoMessage() {}
 
 func (x *PushEntry_Alert) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[111]
+	mi := &file_kvraft_v1_message_proto_msgTypes[115]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9922,7 +10345,7 @@ func (x *PushEntry_Alert) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PushEntry_Alert.ProtoReflect.Descriptor instead.
 func (*PushEntry_Alert) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{57, 0}
+	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{61, 0}
 }
 
 func (x *PushEntry_Alert) GetSenderId() string {
@@ -10295,7 +10718,39 @@ const file_kvraft_v1_message_proto_rawDesc = "" +
 	"\n" +
 	"deliveries\x18\x02 \x03(\v2\x13.kvraft.v1.DeliveryR\n" +
 	"deliveries\x12\x12\n" +
-	"\x04more\x18\x03 \x01(\bR\x04more\"\x87\x02\n" +
+	"\x04more\x18\x03 \x01(\bR\x04more\"\x96\x03\n" +
+	"\x14LeaseMessagesRequest\x12\x17\n" +
+	"\auser_id\x18\x01 \x01(\tR\x06userId\x12\x1b\n" +
+	"\tdevice_id\x18\x02 \x01(\tR\bdeviceId\x12!\n" +
+	"\fmax_messages\x18\x03 \x01(\rR\vmaxMessages\x12@\n" +
+	"\x0elease_duration\x18\x04 \x01(\v2\x19.google.protobuf.DurationR\rleaseDuration\x12-\n" +
+	"\x04wait\x18\x05 \x01(\v2\x19.google.protobuf.DurationR\x04wait\x126\n" +
+	"\x17previous_lease_revision\x18\x06 \x01(\x04R\x15previousLeaseRevision\x12\x19\n" +
+	"\x04seqs\x18\a \x03(\x04B\x05\xe0\xbb\x18\x80\x02R\x04seqs\x12,\n" +
+	"\x05nacks\x18\b \x03(\v2\x0f.kvraft.v1.NackB\x05\xe0\xbb\x18\x80\x02R\x05nacks\x123\n" +
+	"\n" +
+	"request_id\x18\t \x01(\v2\x14.kvraft.v1.RequestIdR\trequestId\"\xb4\x02\n" +
+	"\x15LeaseMessagesResponse\x121\n" +
+	"\x06header\x18\x01 \x01(\v2\x19.kvraft.v1.ResponseHeaderR\x06header\x123\n" +
+	"\n" +
+	"deliveries\x18\x02 \x03(\v2\x13.kvraft.v1.DeliveryR\n" +
+	"deliveries\x12%\n" +
+	"\x0elease_revision\x18\x03 \x01(\x04R\rleaseRevision\x127\n" +
+	"\tremaining\x18\x04 \x01(\v2\x19.google.protobuf.DurationR\tremaining\x12\x1b\n" +
+	"\tlost_seqs\x18\x05 \x03(\x04R\blostSeqs\x12\x1b\n" +
+	"\tack_floor\x18\x06 \x01(\x04R\backFloor\x12\x19\n" +
+	"\bnext_seq\x18\a \x01(\x04R\anextSeq\"\x8b\x02\n" +
+	"\x14LeaseMessagesCommand\x12\x17\n" +
+	"\auser_id\x18\x01 \x01(\tR\x06userId\x12\x1b\n" +
+	"\tdevice_id\x18\x02 \x01(\tR\bdeviceId\x12!\n" +
+	"\fmax_messages\x18\x03 \x01(\rR\vmaxMessages\x12\x19\n" +
+	"\blease_ms\x18\x04 \x01(\rR\aleaseMs\x126\n" +
+	"\x17previous_lease_revision\x18\x05 \x01(\x04R\x15previousLeaseRevision\x12\x19\n" +
+	"\x04seqs\x18\x06 \x03(\x04B\x05\xe0\xbb\x18\x80\x02R\x04seqs\x12,\n" +
+	"\x05nacks\x18\a \x03(\v2\x0f.kvraft.v1.NackB\x05\xe0\xbb\x18\x80\x02R\x05nacks\"F\n" +
+	"\x13LeaseMessagesResult\x12\x12\n" +
+	"\x04seqs\x18\x01 \x03(\x04R\x04seqs\x12\x1b\n" +
+	"\tlost_seqs\x18\x02 \x03(\x04R\blostSeqs\"\xd6\x03\n" +
 	"\x1aAcknowledgeMessagesRequest\x12\x17\n" +
 	"\auser_id\x18\x01 \x01(\tR\x06userId\x12\x1b\n" +
 	"\tdevice_id\x18\x02 \x01(\tR\bdeviceId\x12\x14\n" +
@@ -10305,12 +10760,19 @@ const file_kvraft_v1_message_proto_rawDesc = "" +
 	"\x04seqs\x18\x05 \x03(\x04B\x05\xe0\xbb\x18\xe8\aR\x04seqs\x12,\n" +
 	"\x05nacks\x18\x06 \x03(\v2\x0f.kvraft.v1.NackB\x05\xe0\xbb\x18\xe8\aR\x05nacks\x123\n" +
 	"\n" +
-	"request_id\x18\a \x01(\v2\x14.kvraft.v1.RequestIdR\trequestId\"\xa5\x01\n" +
+	"request_id\x18\a \x01(\v2\x14.kvraft.v1.RequestIdR\trequestId\x12+\n" +
+	"\x0elease_revision\x18\b \x01(\x04B\x04л\x18\tR\rleaseRevision\x12*\n" +
+	"\vextend_seqs\x18\t \x03(\x04B\tл\x18\t\xe0\xbb\x18\x80\x02R\n" +
+	"extendSeqs\x12F\n" +
+	"\x0elease_duration\x18\n" +
+	" \x01(\v2\x19.google.protobuf.DurationB\x04л\x18\tR\rleaseDuration\x12,\n" +
+	"\frelease_seqs\x18\v \x03(\x04B\tл\x18\t\xe0\xbb\x18\x80\x02R\vreleaseSeqs\"\xc2\x01\n" +
 	"\x1bAcknowledgeMessagesResponse\x121\n" +
 	"\x06header\x18\x01 \x01(\v2\x19.kvraft.v1.ResponseHeaderR\x06header\x12\"\n" +
 	"\facknowledged\x18\x02 \x01(\rR\facknowledged\x12\x1b\n" +
 	"\tack_floor\x18\x03 \x01(\x04R\backFloor\x12\x12\n" +
-	"\x04dead\x18\x04 \x01(\rR\x04dead\"\xb3\x03\n" +
+	"\x04dead\x18\x04 \x01(\rR\x04dead\x12\x1b\n" +
+	"\tlost_seqs\x18\x05 \x03(\x04R\blostSeqs\"\xb3\x03\n" +
 	"\x05Queue\x12\x17\n" +
 	"\auser_id\x18\x01 \x01(\tR\x06userId\x12\x1b\n" +
 	"\tdevice_id\x18\x02 \x01(\tR\bdeviceId\x12\x19\n" +
@@ -10752,7 +11214,7 @@ const file_kvraft_v1_message_proto_rawDesc = "" +
 	"\x11CHANGE_KIND_GROUP\x10\x04\x12\x17\n" +
 	"\x13CHANGE_KIND_ERASURE\x10\x05\x12\x13\n" +
 	"\x0fCHANGE_KIND_GAP\x10\x06\x12\x18\n" +
-	"\x14CHANGE_KIND_REACTION\x10\a2\xd2\v\n" +
+	"\x14CHANGE_KIND_REACTION\x10\a2\xbb\f\n" +
 	"\x0eMessageService\x12\xa7\x01\n" +
 	"\vSendMessage\x12\x1d.kvraft.v1.SendMessageRequest\x1a\x1e.kvraft.v1.SendMessageResponse\"Y\xaa\xbb\x18R\n" +
 	"\x0fmessage.user_id\n" +
@@ -10766,7 +11228,9 @@ const file_kvraft_v1_message_proto_rawDesc = "" +
 	"\bgroup_id\x18\x02 \x032\tsender_id2\bactor_id\x90\x02\x02\x12b\n" +
 	"\x0fReceiveMessages\x12!.kvraft.v1.ReceiveMessagesRequest\x1a\".kvraft.v1.ReceiveMessagesResponse\"\x04\xaa\xbb\x18\x00(\x010\x01\x12c\n" +
 	"\fPullMessages\x12\x1e.kvraft.v1.PullMessagesRequest\x1a\x1f.kvraft.v1.PullMessagesResponse\"\x12\xaa\xbb\x18\v\n" +
-	"\auser_id\x18\x01\x90\x02\x01\x12w\n" +
+	"\auser_id\x18\x01\x90\x02\x01\x12g\n" +
+	"\rLeaseMessages\x12\x1f.kvraft.v1.LeaseMessagesRequest\x1a .kvraft.v1.LeaseMessagesResponse\"\x13\xaa\xbb\x18\x0f\n" +
+	"\auser_id\x18\x02 \x02(\t\x12w\n" +
 	"\x13AcknowledgeMessages\x12%.kvraft.v1.AcknowledgeMessagesRequest\x1a&.kvraft.v1.AcknowledgeMessagesResponse\"\x11\xaa\xbb\x18\r\n" +
 	"\auser_id\x18\x02 \x02\x12W\n" +
 	"\bGetQueue\x12\x1a.kvraft.v1.GetQueueRequest\x1a\x1b.kvraft.v1.GetQueueResponse\"\x12\xaa\xbb\x18\v\n" +
@@ -10798,7 +11262,7 @@ func file_kvraft_v1_message_proto_rawDescGZIP() []byte {
 }
 
 var file_kvraft_v1_message_proto_enumTypes = make([]protoimpl.EnumInfo, 11)
-var file_kvraft_v1_message_proto_msgTypes = make([]protoimpl.MessageInfo, 112)
+var file_kvraft_v1_message_proto_msgTypes = make([]protoimpl.MessageInfo, 116)
 var file_kvraft_v1_message_proto_goTypes = []any{
 	(ContentType)(0),                           // 0: kvraft.v1.ContentType
 	(MembershipChange)(0),                      // 1: kvraft.v1.MembershipChange
@@ -10841,285 +11305,300 @@ var file_kvraft_v1_message_proto_goTypes = []any{
 	(*Unread)(nil),                             // 38: kvraft.v1.Unread
 	(*PullMessagesRequest)(nil),                // 39: kvraft.v1.PullMessagesRequest
 	(*PullMessagesResponse)(nil),               // 40: kvraft.v1.PullMessagesResponse
-	(*AcknowledgeMessagesRequest)(nil),         // 41: kvraft.v1.AcknowledgeMessagesRequest
-	(*AcknowledgeMessagesResponse)(nil),        // 42: kvraft.v1.AcknowledgeMessagesResponse
-	(*Queue)(nil),                              // 43: kvraft.v1.Queue
-	(*GetQueueRequest)(nil),                    // 44: kvraft.v1.GetQueueRequest
-	(*GetQueueResponse)(nil),                   // 45: kvraft.v1.GetQueueResponse
-	(*ListQueuesRequest)(nil),                  // 46: kvraft.v1.ListQueuesRequest
-	(*ListQueuesResponse)(nil),                 // 47: kvraft.v1.ListQueuesResponse
-	(*PurgeQueueRequest)(nil),                  // 48: kvraft.v1.PurgeQueueRequest
-	(*PurgeQueueResponse)(nil),                 // 49: kvraft.v1.PurgeQueueResponse
-	(*DeadLetter)(nil),                         // 50: kvraft.v1.DeadLetter
-	(*ListDeadLettersRequest)(nil),             // 51: kvraft.v1.ListDeadLettersRequest
-	(*ListDeadLettersResponse)(nil),            // 52: kvraft.v1.ListDeadLettersResponse
-	(*RedriveDeadLettersRequest)(nil),          // 53: kvraft.v1.RedriveDeadLettersRequest
-	(*RedriveDeadLettersResponse)(nil),         // 54: kvraft.v1.RedriveDeadLettersResponse
-	(*DeleteDeadLettersRequest)(nil),           // 55: kvraft.v1.DeleteDeadLettersRequest
-	(*DeleteDeadLettersResponse)(nil),          // 56: kvraft.v1.DeleteDeadLettersResponse
-	(*MarkReadRequest)(nil),                    // 57: kvraft.v1.MarkReadRequest
-	(*MarkReadResponse)(nil),                   // 58: kvraft.v1.MarkReadResponse
-	(*ImportHistoryRequest)(nil),               // 59: kvraft.v1.ImportHistoryRequest
-	(*ImportHistoryResponse)(nil),              // 60: kvraft.v1.ImportHistoryResponse
-	(*ClearConversationRequest)(nil),           // 61: kvraft.v1.ClearConversationRequest
-	(*ClearConversationResponse)(nil),          // 62: kvraft.v1.ClearConversationResponse
-	(*PushToken)(nil),                          // 63: kvraft.v1.PushToken
-	(*SetPushTokenRequest)(nil),                // 64: kvraft.v1.SetPushTokenRequest
-	(*SetPushTokenResponse)(nil),               // 65: kvraft.v1.SetPushTokenResponse
-	(*DeletePushTokenRequest)(nil),             // 66: kvraft.v1.DeletePushTokenRequest
-	(*DeletePushTokenResponse)(nil),            // 67: kvraft.v1.DeletePushTokenResponse
-	(*PushEntry)(nil),                          // 68: kvraft.v1.PushEntry
-	(*LeasePushEntriesRequest)(nil),            // 69: kvraft.v1.LeasePushEntriesRequest
-	(*LeasePushEntriesResponse)(nil),           // 70: kvraft.v1.LeasePushEntriesResponse
-	(*PushResult)(nil),                         // 71: kvraft.v1.PushResult
-	(*AcknowledgePushEntriesRequest)(nil),      // 72: kvraft.v1.AcknowledgePushEntriesRequest
-	(*AcknowledgePushEntriesResponse)(nil),     // 73: kvraft.v1.AcknowledgePushEntriesResponse
-	(*Media)(nil),                              // 74: kvraft.v1.Media
-	(*DeleteMediaRequest)(nil),                 // 75: kvraft.v1.DeleteMediaRequest
-	(*DeleteMediaResponse)(nil),                // 76: kvraft.v1.DeleteMediaResponse
-	(*ReserveMediaCommand)(nil),                // 77: kvraft.v1.ReserveMediaCommand
-	(*ReserveMediaResponse)(nil),               // 78: kvraft.v1.ReserveMediaResponse
-	(*UpdateUploadCommand)(nil),                // 79: kvraft.v1.UpdateUploadCommand
-	(*UpdateUploadResponse)(nil),               // 80: kvraft.v1.UpdateUploadResponse
-	(*BindMediaStoreCommand)(nil),              // 81: kvraft.v1.BindMediaStoreCommand
-	(*BindMediaStoreResponse)(nil),             // 82: kvraft.v1.BindMediaStoreResponse
-	(*ForgetMediaCommand)(nil),                 // 83: kvraft.v1.ForgetMediaCommand
-	(*ForgetMediaResponse)(nil),                // 84: kvraft.v1.ForgetMediaResponse
-	(*Subscription)(nil),                       // 85: kvraft.v1.Subscription
-	(*ChangeEvent)(nil),                        // 86: kvraft.v1.ChangeEvent
-	(*ChangeBatch)(nil),                        // 87: kvraft.v1.ChangeBatch
-	(*AcknowledgeChangesRequest)(nil),          // 88: kvraft.v1.AcknowledgeChangesRequest
-	(*ChangeResult)(nil),                       // 89: kvraft.v1.ChangeResult
-	(*AcknowledgeChangesResponse)(nil),         // 90: kvraft.v1.AcknowledgeChangesResponse
-	(*UpdateSubscriptionCommand)(nil),          // 91: kvraft.v1.UpdateSubscriptionCommand
-	(*UpdateSubscriptionResult)(nil),           // 92: kvraft.v1.UpdateSubscriptionResult
-	(*DeleteSubscriptionCommand)(nil),          // 93: kvraft.v1.DeleteSubscriptionCommand
-	(*DeleteSubscriptionResult)(nil),           // 94: kvraft.v1.DeleteSubscriptionResult
-	(*LeaseChangesCommand)(nil),                // 95: kvraft.v1.LeaseChangesCommand
-	(*LeaseChangesResult)(nil),                 // 96: kvraft.v1.LeaseChangesResult
-	(*MessageEvent_Reacted)(nil),               // 97: kvraft.v1.MessageEvent.Reacted
-	(*MessageEvent_LowPrekeys)(nil),            // 98: kvraft.v1.MessageEvent.LowPrekeys
-	(*MessageEvent_DirectoryChanged)(nil),      // 99: kvraft.v1.MessageEvent.DirectoryChanged
-	(*MessageEvent_Synchronize)(nil),           // 100: kvraft.v1.MessageEvent.Synchronize
-	(*MessageEvent_GroupUpdate)(nil),           // 101: kvraft.v1.MessageEvent.GroupUpdate
-	(*MessageEvent_Cleared)(nil),               // 102: kvraft.v1.MessageEvent.Cleared
-	(*MessageEvent_Target)(nil),                // 103: kvraft.v1.MessageEvent.Target
-	(*MessageEvent_Read)(nil),                  // 104: kvraft.v1.MessageEvent.Read
-	(*MessageEvent_Delivered)(nil),             // 105: kvraft.v1.MessageEvent.Delivered
-	(*MessageEvent_Membership)(nil),            // 106: kvraft.v1.MessageEvent.Membership
-	(*Reactions_Count)(nil),                    // 107: kvraft.v1.Reactions.Count
-	(*BatchSendMessagesResponse_Result)(nil),   // 108: kvraft.v1.BatchSendMessagesResponse.Result
-	nil,                                        // 109: kvraft.v1.SendError.MetadataEntry
-	(*ReceiveCommand_Attach)(nil),              // 110: kvraft.v1.ReceiveCommand.Attach
-	(*ReceiveCommand_Acknowledge)(nil),         // 111: kvraft.v1.ReceiveCommand.Acknowledge
-	(*ReceiveCommand_Detach)(nil),              // 112: kvraft.v1.ReceiveCommand.Detach
-	(*ReceiveEvent_Attached)(nil),              // 113: kvraft.v1.ReceiveEvent.Attached
-	(*ReceiveEvent_AckConfirmed)(nil),          // 114: kvraft.v1.ReceiveEvent.AckConfirmed
-	(*ReceiveEvent_QueueEmpty)(nil),            // 115: kvraft.v1.ReceiveEvent.QueueEmpty
-	(*ReceiveEvent_CommandRefused)(nil),        // 116: kvraft.v1.ReceiveEvent.CommandRefused
-	(*ReceiveEvent_Closed)(nil),                // 117: kvraft.v1.ReceiveEvent.Closed
-	(*ImportHistoryRequest_Item)(nil),          // 118: kvraft.v1.ImportHistoryRequest.Item
-	(*ImportHistoryRequest_Reaction)(nil),      // 119: kvraft.v1.ImportHistoryRequest.Reaction
-	(*ImportHistoryRequest_ReadTime)(nil),      // 120: kvraft.v1.ImportHistoryRequest.ReadTime
-	(*ImportHistoryResponse_Limit)(nil),        // 121: kvraft.v1.ImportHistoryResponse.Limit
-	(*PushEntry_Alert)(nil),                    // 122: kvraft.v1.PushEntry.Alert
-	(*timestamppb.Timestamp)(nil),              // 123: google.protobuf.Timestamp
-	(*RequestId)(nil),                          // 124: kvraft.v1.RequestId
-	(*ResponseHeader)(nil),                     // 125: kvraft.v1.ResponseHeader
-	(*durationpb.Duration)(nil),                // 126: google.protobuf.Duration
-	(*fieldmaskpb.FieldMask)(nil),              // 127: google.protobuf.FieldMask
-	(Consistency)(0),                           // 128: kvraft.v1.Consistency
+	(*LeaseMessagesRequest)(nil),               // 41: kvraft.v1.LeaseMessagesRequest
+	(*LeaseMessagesResponse)(nil),              // 42: kvraft.v1.LeaseMessagesResponse
+	(*LeaseMessagesCommand)(nil),               // 43: kvraft.v1.LeaseMessagesCommand
+	(*LeaseMessagesResult)(nil),                // 44: kvraft.v1.LeaseMessagesResult
+	(*AcknowledgeMessagesRequest)(nil),         // 45: kvraft.v1.AcknowledgeMessagesRequest
+	(*AcknowledgeMessagesResponse)(nil),        // 46: kvraft.v1.AcknowledgeMessagesResponse
+	(*Queue)(nil),                              // 47: kvraft.v1.Queue
+	(*GetQueueRequest)(nil),                    // 48: kvraft.v1.GetQueueRequest
+	(*GetQueueResponse)(nil),                   // 49: kvraft.v1.GetQueueResponse
+	(*ListQueuesRequest)(nil),                  // 50: kvraft.v1.ListQueuesRequest
+	(*ListQueuesResponse)(nil),                 // 51: kvraft.v1.ListQueuesResponse
+	(*PurgeQueueRequest)(nil),                  // 52: kvraft.v1.PurgeQueueRequest
+	(*PurgeQueueResponse)(nil),                 // 53: kvraft.v1.PurgeQueueResponse
+	(*DeadLetter)(nil),                         // 54: kvraft.v1.DeadLetter
+	(*ListDeadLettersRequest)(nil),             // 55: kvraft.v1.ListDeadLettersRequest
+	(*ListDeadLettersResponse)(nil),            // 56: kvraft.v1.ListDeadLettersResponse
+	(*RedriveDeadLettersRequest)(nil),          // 57: kvraft.v1.RedriveDeadLettersRequest
+	(*RedriveDeadLettersResponse)(nil),         // 58: kvraft.v1.RedriveDeadLettersResponse
+	(*DeleteDeadLettersRequest)(nil),           // 59: kvraft.v1.DeleteDeadLettersRequest
+	(*DeleteDeadLettersResponse)(nil),          // 60: kvraft.v1.DeleteDeadLettersResponse
+	(*MarkReadRequest)(nil),                    // 61: kvraft.v1.MarkReadRequest
+	(*MarkReadResponse)(nil),                   // 62: kvraft.v1.MarkReadResponse
+	(*ImportHistoryRequest)(nil),               // 63: kvraft.v1.ImportHistoryRequest
+	(*ImportHistoryResponse)(nil),              // 64: kvraft.v1.ImportHistoryResponse
+	(*ClearConversationRequest)(nil),           // 65: kvraft.v1.ClearConversationRequest
+	(*ClearConversationResponse)(nil),          // 66: kvraft.v1.ClearConversationResponse
+	(*PushToken)(nil),                          // 67: kvraft.v1.PushToken
+	(*SetPushTokenRequest)(nil),                // 68: kvraft.v1.SetPushTokenRequest
+	(*SetPushTokenResponse)(nil),               // 69: kvraft.v1.SetPushTokenResponse
+	(*DeletePushTokenRequest)(nil),             // 70: kvraft.v1.DeletePushTokenRequest
+	(*DeletePushTokenResponse)(nil),            // 71: kvraft.v1.DeletePushTokenResponse
+	(*PushEntry)(nil),                          // 72: kvraft.v1.PushEntry
+	(*LeasePushEntriesRequest)(nil),            // 73: kvraft.v1.LeasePushEntriesRequest
+	(*LeasePushEntriesResponse)(nil),           // 74: kvraft.v1.LeasePushEntriesResponse
+	(*PushResult)(nil),                         // 75: kvraft.v1.PushResult
+	(*AcknowledgePushEntriesRequest)(nil),      // 76: kvraft.v1.AcknowledgePushEntriesRequest
+	(*AcknowledgePushEntriesResponse)(nil),     // 77: kvraft.v1.AcknowledgePushEntriesResponse
+	(*Media)(nil),                              // 78: kvraft.v1.Media
+	(*DeleteMediaRequest)(nil),                 // 79: kvraft.v1.DeleteMediaRequest
+	(*DeleteMediaResponse)(nil),                // 80: kvraft.v1.DeleteMediaResponse
+	(*ReserveMediaCommand)(nil),                // 81: kvraft.v1.ReserveMediaCommand
+	(*ReserveMediaResponse)(nil),               // 82: kvraft.v1.ReserveMediaResponse
+	(*UpdateUploadCommand)(nil),                // 83: kvraft.v1.UpdateUploadCommand
+	(*UpdateUploadResponse)(nil),               // 84: kvraft.v1.UpdateUploadResponse
+	(*BindMediaStoreCommand)(nil),              // 85: kvraft.v1.BindMediaStoreCommand
+	(*BindMediaStoreResponse)(nil),             // 86: kvraft.v1.BindMediaStoreResponse
+	(*ForgetMediaCommand)(nil),                 // 87: kvraft.v1.ForgetMediaCommand
+	(*ForgetMediaResponse)(nil),                // 88: kvraft.v1.ForgetMediaResponse
+	(*Subscription)(nil),                       // 89: kvraft.v1.Subscription
+	(*ChangeEvent)(nil),                        // 90: kvraft.v1.ChangeEvent
+	(*ChangeBatch)(nil),                        // 91: kvraft.v1.ChangeBatch
+	(*AcknowledgeChangesRequest)(nil),          // 92: kvraft.v1.AcknowledgeChangesRequest
+	(*ChangeResult)(nil),                       // 93: kvraft.v1.ChangeResult
+	(*AcknowledgeChangesResponse)(nil),         // 94: kvraft.v1.AcknowledgeChangesResponse
+	(*UpdateSubscriptionCommand)(nil),          // 95: kvraft.v1.UpdateSubscriptionCommand
+	(*UpdateSubscriptionResult)(nil),           // 96: kvraft.v1.UpdateSubscriptionResult
+	(*DeleteSubscriptionCommand)(nil),          // 97: kvraft.v1.DeleteSubscriptionCommand
+	(*DeleteSubscriptionResult)(nil),           // 98: kvraft.v1.DeleteSubscriptionResult
+	(*LeaseChangesCommand)(nil),                // 99: kvraft.v1.LeaseChangesCommand
+	(*LeaseChangesResult)(nil),                 // 100: kvraft.v1.LeaseChangesResult
+	(*MessageEvent_Reacted)(nil),               // 101: kvraft.v1.MessageEvent.Reacted
+	(*MessageEvent_LowPrekeys)(nil),            // 102: kvraft.v1.MessageEvent.LowPrekeys
+	(*MessageEvent_DirectoryChanged)(nil),      // 103: kvraft.v1.MessageEvent.DirectoryChanged
+	(*MessageEvent_Synchronize)(nil),           // 104: kvraft.v1.MessageEvent.Synchronize
+	(*MessageEvent_GroupUpdate)(nil),           // 105: kvraft.v1.MessageEvent.GroupUpdate
+	(*MessageEvent_Cleared)(nil),               // 106: kvraft.v1.MessageEvent.Cleared
+	(*MessageEvent_Target)(nil),                // 107: kvraft.v1.MessageEvent.Target
+	(*MessageEvent_Read)(nil),                  // 108: kvraft.v1.MessageEvent.Read
+	(*MessageEvent_Delivered)(nil),             // 109: kvraft.v1.MessageEvent.Delivered
+	(*MessageEvent_Membership)(nil),            // 110: kvraft.v1.MessageEvent.Membership
+	(*Reactions_Count)(nil),                    // 111: kvraft.v1.Reactions.Count
+	(*BatchSendMessagesResponse_Result)(nil),   // 112: kvraft.v1.BatchSendMessagesResponse.Result
+	nil,                                        // 113: kvraft.v1.SendError.MetadataEntry
+	(*ReceiveCommand_Attach)(nil),              // 114: kvraft.v1.ReceiveCommand.Attach
+	(*ReceiveCommand_Acknowledge)(nil),         // 115: kvraft.v1.ReceiveCommand.Acknowledge
+	(*ReceiveCommand_Detach)(nil),              // 116: kvraft.v1.ReceiveCommand.Detach
+	(*ReceiveEvent_Attached)(nil),              // 117: kvraft.v1.ReceiveEvent.Attached
+	(*ReceiveEvent_AckConfirmed)(nil),          // 118: kvraft.v1.ReceiveEvent.AckConfirmed
+	(*ReceiveEvent_QueueEmpty)(nil),            // 119: kvraft.v1.ReceiveEvent.QueueEmpty
+	(*ReceiveEvent_CommandRefused)(nil),        // 120: kvraft.v1.ReceiveEvent.CommandRefused
+	(*ReceiveEvent_Closed)(nil),                // 121: kvraft.v1.ReceiveEvent.Closed
+	(*ImportHistoryRequest_Item)(nil),          // 122: kvraft.v1.ImportHistoryRequest.Item
+	(*ImportHistoryRequest_Reaction)(nil),      // 123: kvraft.v1.ImportHistoryRequest.Reaction
+	(*ImportHistoryRequest_ReadTime)(nil),      // 124: kvraft.v1.ImportHistoryRequest.ReadTime
+	(*ImportHistoryResponse_Limit)(nil),        // 125: kvraft.v1.ImportHistoryResponse.Limit
+	(*PushEntry_Alert)(nil),                    // 126: kvraft.v1.PushEntry.Alert
+	(*timestamppb.Timestamp)(nil),              // 127: google.protobuf.Timestamp
+	(*RequestId)(nil),                          // 128: kvraft.v1.RequestId
+	(*ResponseHeader)(nil),                     // 129: kvraft.v1.ResponseHeader
+	(*durationpb.Duration)(nil),                // 130: google.protobuf.Duration
+	(*fieldmaskpb.FieldMask)(nil),              // 131: google.protobuf.FieldMask
+	(Consistency)(0),                           // 132: kvraft.v1.Consistency
 }
 var file_kvraft_v1_message_proto_depIdxs = []int32{
 	0,   // 0: kvraft.v1.Message.content_type:type_name -> kvraft.v1.ContentType
 	11,  // 1: kvraft.v1.Message.media:type_name -> kvraft.v1.MediaRef
-	123, // 2: kvraft.v1.Message.client_time:type_name -> google.protobuf.Timestamp
+	127, // 2: kvraft.v1.Message.client_time:type_name -> google.protobuf.Timestamp
 	13,  // 3: kvraft.v1.Message.event:type_name -> kvraft.v1.MessageEvent
-	123, // 4: kvraft.v1.Message.edit_time:type_name -> google.protobuf.Timestamp
-	123, // 5: kvraft.v1.Message.disappear_time:type_name -> google.protobuf.Timestamp
+	127, // 4: kvraft.v1.Message.edit_time:type_name -> google.protobuf.Timestamp
+	127, // 5: kvraft.v1.Message.disappear_time:type_name -> google.protobuf.Timestamp
 	21,  // 6: kvraft.v1.Message.receipt:type_name -> kvraft.v1.Receipt
-	123, // 7: kvraft.v1.Message.last_receipt_time:type_name -> google.protobuf.Timestamp
-	123, // 8: kvraft.v1.Message.original_time:type_name -> google.protobuf.Timestamp
-	103, // 9: kvraft.v1.MessageEvent.edited:type_name -> kvraft.v1.MessageEvent.Target
-	103, // 10: kvraft.v1.MessageEvent.deleted:type_name -> kvraft.v1.MessageEvent.Target
-	104, // 11: kvraft.v1.MessageEvent.read:type_name -> kvraft.v1.MessageEvent.Read
-	106, // 12: kvraft.v1.MessageEvent.membership:type_name -> kvraft.v1.MessageEvent.Membership
-	100, // 13: kvraft.v1.MessageEvent.synchronize:type_name -> kvraft.v1.MessageEvent.Synchronize
-	101, // 14: kvraft.v1.MessageEvent.group_update:type_name -> kvraft.v1.MessageEvent.GroupUpdate
+	127, // 7: kvraft.v1.Message.last_receipt_time:type_name -> google.protobuf.Timestamp
+	127, // 8: kvraft.v1.Message.original_time:type_name -> google.protobuf.Timestamp
+	107, // 9: kvraft.v1.MessageEvent.edited:type_name -> kvraft.v1.MessageEvent.Target
+	107, // 10: kvraft.v1.MessageEvent.deleted:type_name -> kvraft.v1.MessageEvent.Target
+	108, // 11: kvraft.v1.MessageEvent.read:type_name -> kvraft.v1.MessageEvent.Read
+	110, // 12: kvraft.v1.MessageEvent.membership:type_name -> kvraft.v1.MessageEvent.Membership
+	104, // 13: kvraft.v1.MessageEvent.synchronize:type_name -> kvraft.v1.MessageEvent.Synchronize
+	105, // 14: kvraft.v1.MessageEvent.group_update:type_name -> kvraft.v1.MessageEvent.GroupUpdate
 	17,  // 15: kvraft.v1.MessageEvent.settings:type_name -> kvraft.v1.ConversationSettings
-	102, // 16: kvraft.v1.MessageEvent.cleared:type_name -> kvraft.v1.MessageEvent.Cleared
-	97,  // 17: kvraft.v1.MessageEvent.reacted:type_name -> kvraft.v1.MessageEvent.Reacted
-	98,  // 18: kvraft.v1.MessageEvent.low_prekeys:type_name -> kvraft.v1.MessageEvent.LowPrekeys
-	105, // 19: kvraft.v1.MessageEvent.delivered:type_name -> kvraft.v1.MessageEvent.Delivered
-	99,  // 20: kvraft.v1.MessageEvent.directory_changed:type_name -> kvraft.v1.MessageEvent.DirectoryChanged
-	107, // 21: kvraft.v1.Reactions.counts:type_name -> kvraft.v1.Reactions.Count
-	124, // 22: kvraft.v1.SetReactionRequest.request_id:type_name -> kvraft.v1.RequestId
-	125, // 23: kvraft.v1.SetReactionResponse.header:type_name -> kvraft.v1.ResponseHeader
+	106, // 16: kvraft.v1.MessageEvent.cleared:type_name -> kvraft.v1.MessageEvent.Cleared
+	101, // 17: kvraft.v1.MessageEvent.reacted:type_name -> kvraft.v1.MessageEvent.Reacted
+	102, // 18: kvraft.v1.MessageEvent.low_prekeys:type_name -> kvraft.v1.MessageEvent.LowPrekeys
+	109, // 19: kvraft.v1.MessageEvent.delivered:type_name -> kvraft.v1.MessageEvent.Delivered
+	103, // 20: kvraft.v1.MessageEvent.directory_changed:type_name -> kvraft.v1.MessageEvent.DirectoryChanged
+	111, // 21: kvraft.v1.Reactions.counts:type_name -> kvraft.v1.Reactions.Count
+	128, // 22: kvraft.v1.SetReactionRequest.request_id:type_name -> kvraft.v1.RequestId
+	129, // 23: kvraft.v1.SetReactionResponse.header:type_name -> kvraft.v1.ResponseHeader
 	14,  // 24: kvraft.v1.SetReactionResponse.reactions:type_name -> kvraft.v1.Reactions
-	123, // 25: kvraft.v1.ConversationSettings.mute_until:type_name -> google.protobuf.Timestamp
-	126, // 26: kvraft.v1.ConversationSettings.disappear_after:type_name -> google.protobuf.Duration
+	127, // 25: kvraft.v1.ConversationSettings.mute_until:type_name -> google.protobuf.Timestamp
+	130, // 26: kvraft.v1.ConversationSettings.disappear_after:type_name -> google.protobuf.Duration
 	17,  // 27: kvraft.v1.UpdateConversationSettingsRequest.settings:type_name -> kvraft.v1.ConversationSettings
-	127, // 28: kvraft.v1.UpdateConversationSettingsRequest.update_mask:type_name -> google.protobuf.FieldMask
-	124, // 29: kvraft.v1.UpdateConversationSettingsRequest.request_id:type_name -> kvraft.v1.RequestId
-	125, // 30: kvraft.v1.UpdateConversationSettingsResponse.header:type_name -> kvraft.v1.ResponseHeader
+	131, // 28: kvraft.v1.UpdateConversationSettingsRequest.update_mask:type_name -> google.protobuf.FieldMask
+	128, // 29: kvraft.v1.UpdateConversationSettingsRequest.request_id:type_name -> kvraft.v1.RequestId
+	129, // 30: kvraft.v1.UpdateConversationSettingsResponse.header:type_name -> kvraft.v1.ResponseHeader
 	17,  // 31: kvraft.v1.UpdateConversationSettingsResponse.settings:type_name -> kvraft.v1.ConversationSettings
-	123, // 32: kvraft.v1.Receipt.acknowledge_time:type_name -> google.protobuf.Timestamp
+	127, // 32: kvraft.v1.Receipt.acknowledge_time:type_name -> google.protobuf.Timestamp
 	12,  // 33: kvraft.v1.SendMessageRequest.message:type_name -> kvraft.v1.Message
-	123, // 34: kvraft.v1.SendMessageRequest.expire_time:type_name -> google.protobuf.Timestamp
-	126, // 35: kvraft.v1.SendMessageRequest.ttl:type_name -> google.protobuf.Duration
-	123, // 36: kvraft.v1.SendMessageRequest.deliver_time:type_name -> google.protobuf.Timestamp
+	127, // 34: kvraft.v1.SendMessageRequest.expire_time:type_name -> google.protobuf.Timestamp
+	130, // 35: kvraft.v1.SendMessageRequest.ttl:type_name -> google.protobuf.Duration
+	127, // 36: kvraft.v1.SendMessageRequest.deliver_time:type_name -> google.protobuf.Timestamp
 	2,   // 37: kvraft.v1.SendMessageRequest.view:type_name -> kvraft.v1.SendView
-	124, // 38: kvraft.v1.SendMessageRequest.request_id:type_name -> kvraft.v1.RequestId
+	128, // 38: kvraft.v1.SendMessageRequest.request_id:type_name -> kvraft.v1.RequestId
 	20,  // 39: kvraft.v1.SendMessageRequest.device_payloads:type_name -> kvraft.v1.DevicePayload
-	125, // 40: kvraft.v1.SendMessageResponse.header:type_name -> kvraft.v1.ResponseHeader
-	123, // 41: kvraft.v1.SendMessageResponse.accept_time:type_name -> google.protobuf.Timestamp
+	129, // 40: kvraft.v1.SendMessageResponse.header:type_name -> kvraft.v1.ResponseHeader
+	127, // 41: kvraft.v1.SendMessageResponse.accept_time:type_name -> google.protobuf.Timestamp
 	3,   // 42: kvraft.v1.SendMessageResponse.outcome:type_name -> kvraft.v1.SendOutcome
 	22,  // 43: kvraft.v1.SendMessageResponse.device_results:type_name -> kvraft.v1.DeviceResult
 	23,  // 44: kvraft.v1.BatchSendMessagesRequest.requests:type_name -> kvraft.v1.SendMessageRequest
-	124, // 45: kvraft.v1.BatchSendMessagesRequest.request_id:type_name -> kvraft.v1.RequestId
-	125, // 46: kvraft.v1.BatchSendMessagesResponse.header:type_name -> kvraft.v1.ResponseHeader
-	108, // 47: kvraft.v1.BatchSendMessagesResponse.results:type_name -> kvraft.v1.BatchSendMessagesResponse.Result
-	109, // 48: kvraft.v1.SendError.metadata:type_name -> kvraft.v1.SendError.MetadataEntry
+	128, // 45: kvraft.v1.BatchSendMessagesRequest.request_id:type_name -> kvraft.v1.RequestId
+	129, // 46: kvraft.v1.BatchSendMessagesResponse.header:type_name -> kvraft.v1.ResponseHeader
+	112, // 47: kvraft.v1.BatchSendMessagesResponse.results:type_name -> kvraft.v1.BatchSendMessagesResponse.Result
+	113, // 48: kvraft.v1.SendError.metadata:type_name -> kvraft.v1.SendError.MetadataEntry
 	20,  // 49: kvraft.v1.EditMessageRequest.device_payloads:type_name -> kvraft.v1.DevicePayload
-	124, // 50: kvraft.v1.EditMessageRequest.request_id:type_name -> kvraft.v1.RequestId
-	125, // 51: kvraft.v1.EditMessageResponse.header:type_name -> kvraft.v1.ResponseHeader
-	123, // 52: kvraft.v1.EditMessageResponse.edit_time:type_name -> google.protobuf.Timestamp
-	124, // 53: kvraft.v1.DeleteMessageRequest.request_id:type_name -> kvraft.v1.RequestId
-	125, // 54: kvraft.v1.DeleteMessageResponse.header:type_name -> kvraft.v1.ResponseHeader
+	128, // 50: kvraft.v1.EditMessageRequest.request_id:type_name -> kvraft.v1.RequestId
+	129, // 51: kvraft.v1.EditMessageResponse.header:type_name -> kvraft.v1.ResponseHeader
+	127, // 52: kvraft.v1.EditMessageResponse.edit_time:type_name -> google.protobuf.Timestamp
+	128, // 53: kvraft.v1.DeleteMessageRequest.request_id:type_name -> kvraft.v1.RequestId
+	129, // 54: kvraft.v1.DeleteMessageResponse.header:type_name -> kvraft.v1.ResponseHeader
 	33,  // 55: kvraft.v1.ReceiveMessagesRequest.commands:type_name -> kvraft.v1.ReceiveCommand
-	110, // 56: kvraft.v1.ReceiveCommand.attach:type_name -> kvraft.v1.ReceiveCommand.Attach
-	111, // 57: kvraft.v1.ReceiveCommand.acknowledge:type_name -> kvraft.v1.ReceiveCommand.Acknowledge
-	112, // 58: kvraft.v1.ReceiveCommand.detach:type_name -> kvraft.v1.ReceiveCommand.Detach
-	126, // 59: kvraft.v1.Nack.delay:type_name -> google.protobuf.Duration
+	114, // 56: kvraft.v1.ReceiveCommand.attach:type_name -> kvraft.v1.ReceiveCommand.Attach
+	115, // 57: kvraft.v1.ReceiveCommand.acknowledge:type_name -> kvraft.v1.ReceiveCommand.Acknowledge
+	116, // 58: kvraft.v1.ReceiveCommand.detach:type_name -> kvraft.v1.ReceiveCommand.Detach
+	130, // 59: kvraft.v1.Nack.delay:type_name -> google.protobuf.Duration
 	36,  // 60: kvraft.v1.ReceiveMessagesResponse.events:type_name -> kvraft.v1.ReceiveEvent
-	113, // 61: kvraft.v1.ReceiveEvent.attached:type_name -> kvraft.v1.ReceiveEvent.Attached
+	117, // 61: kvraft.v1.ReceiveEvent.attached:type_name -> kvraft.v1.ReceiveEvent.Attached
 	37,  // 62: kvraft.v1.ReceiveEvent.delivery:type_name -> kvraft.v1.Delivery
-	114, // 63: kvraft.v1.ReceiveEvent.ack_confirmed:type_name -> kvraft.v1.ReceiveEvent.AckConfirmed
-	115, // 64: kvraft.v1.ReceiveEvent.queue_empty:type_name -> kvraft.v1.ReceiveEvent.QueueEmpty
-	117, // 65: kvraft.v1.ReceiveEvent.closed:type_name -> kvraft.v1.ReceiveEvent.Closed
-	116, // 66: kvraft.v1.ReceiveEvent.command_refused:type_name -> kvraft.v1.ReceiveEvent.CommandRefused
+	118, // 63: kvraft.v1.ReceiveEvent.ack_confirmed:type_name -> kvraft.v1.ReceiveEvent.AckConfirmed
+	119, // 64: kvraft.v1.ReceiveEvent.queue_empty:type_name -> kvraft.v1.ReceiveEvent.QueueEmpty
+	121, // 65: kvraft.v1.ReceiveEvent.closed:type_name -> kvraft.v1.ReceiveEvent.Closed
+	120, // 66: kvraft.v1.ReceiveEvent.command_refused:type_name -> kvraft.v1.ReceiveEvent.CommandRefused
 	12,  // 67: kvraft.v1.Delivery.message:type_name -> kvraft.v1.Message
-	123, // 68: kvraft.v1.Delivery.accept_time:type_name -> google.protobuf.Timestamp
-	123, // 69: kvraft.v1.Delivery.expire_time:type_name -> google.protobuf.Timestamp
+	127, // 68: kvraft.v1.Delivery.accept_time:type_name -> google.protobuf.Timestamp
+	127, // 69: kvraft.v1.Delivery.expire_time:type_name -> google.protobuf.Timestamp
 	38,  // 70: kvraft.v1.Delivery.unread:type_name -> kvraft.v1.Unread
-	126, // 71: kvraft.v1.PullMessagesRequest.wait:type_name -> google.protobuf.Duration
-	125, // 72: kvraft.v1.PullMessagesResponse.header:type_name -> kvraft.v1.ResponseHeader
+	130, // 71: kvraft.v1.PullMessagesRequest.wait:type_name -> google.protobuf.Duration
+	129, // 72: kvraft.v1.PullMessagesResponse.header:type_name -> kvraft.v1.ResponseHeader
 	37,  // 73: kvraft.v1.PullMessagesResponse.deliveries:type_name -> kvraft.v1.Delivery
-	34,  // 74: kvraft.v1.AcknowledgeMessagesRequest.nacks:type_name -> kvraft.v1.Nack
-	124, // 75: kvraft.v1.AcknowledgeMessagesRequest.request_id:type_name -> kvraft.v1.RequestId
-	125, // 76: kvraft.v1.AcknowledgeMessagesResponse.header:type_name -> kvraft.v1.ResponseHeader
-	128, // 77: kvraft.v1.GetQueueRequest.consistency:type_name -> kvraft.v1.Consistency
-	125, // 78: kvraft.v1.GetQueueResponse.header:type_name -> kvraft.v1.ResponseHeader
-	43,  // 79: kvraft.v1.GetQueueResponse.queue:type_name -> kvraft.v1.Queue
-	128, // 80: kvraft.v1.ListQueuesRequest.consistency:type_name -> kvraft.v1.Consistency
-	125, // 81: kvraft.v1.ListQueuesResponse.header:type_name -> kvraft.v1.ResponseHeader
-	43,  // 82: kvraft.v1.ListQueuesResponse.queues:type_name -> kvraft.v1.Queue
-	124, // 83: kvraft.v1.PurgeQueueRequest.request_id:type_name -> kvraft.v1.RequestId
-	125, // 84: kvraft.v1.PurgeQueueResponse.header:type_name -> kvraft.v1.ResponseHeader
-	12,  // 85: kvraft.v1.DeadLetter.message:type_name -> kvraft.v1.Message
-	123, // 86: kvraft.v1.DeadLetter.dead_time:type_name -> google.protobuf.Timestamp
-	128, // 87: kvraft.v1.ListDeadLettersRequest.consistency:type_name -> kvraft.v1.Consistency
-	125, // 88: kvraft.v1.ListDeadLettersResponse.header:type_name -> kvraft.v1.ResponseHeader
-	50,  // 89: kvraft.v1.ListDeadLettersResponse.dead_letters:type_name -> kvraft.v1.DeadLetter
-	124, // 90: kvraft.v1.RedriveDeadLettersRequest.request_id:type_name -> kvraft.v1.RequestId
-	125, // 91: kvraft.v1.RedriveDeadLettersResponse.header:type_name -> kvraft.v1.ResponseHeader
-	124, // 92: kvraft.v1.DeleteDeadLettersRequest.request_id:type_name -> kvraft.v1.RequestId
-	125, // 93: kvraft.v1.DeleteDeadLettersResponse.header:type_name -> kvraft.v1.ResponseHeader
-	124, // 94: kvraft.v1.MarkReadRequest.request_id:type_name -> kvraft.v1.RequestId
-	125, // 95: kvraft.v1.MarkReadResponse.header:type_name -> kvraft.v1.ResponseHeader
-	118, // 96: kvraft.v1.ImportHistoryRequest.messages:type_name -> kvraft.v1.ImportHistoryRequest.Item
-	120, // 97: kvraft.v1.ImportHistoryRequest.read_times:type_name -> kvraft.v1.ImportHistoryRequest.ReadTime
-	124, // 98: kvraft.v1.ImportHistoryRequest.request_id:type_name -> kvraft.v1.RequestId
-	125, // 99: kvraft.v1.ImportHistoryResponse.header:type_name -> kvraft.v1.ResponseHeader
-	8,   // 100: kvraft.v1.ImportHistoryResponse.outcomes:type_name -> kvraft.v1.ImportHistoryResponse.Outcome
-	121, // 101: kvraft.v1.ImportHistoryResponse.limits:type_name -> kvraft.v1.ImportHistoryResponse.Limit
-	124, // 102: kvraft.v1.ClearConversationRequest.request_id:type_name -> kvraft.v1.RequestId
-	125, // 103: kvraft.v1.ClearConversationResponse.header:type_name -> kvraft.v1.ResponseHeader
-	63,  // 104: kvraft.v1.SetPushTokenRequest.token:type_name -> kvraft.v1.PushToken
-	124, // 105: kvraft.v1.SetPushTokenRequest.request_id:type_name -> kvraft.v1.RequestId
-	4,   // 106: kvraft.v1.SetPushTokenRequest.kind:type_name -> kvraft.v1.PushTokenKind
-	125, // 107: kvraft.v1.SetPushTokenResponse.header:type_name -> kvraft.v1.ResponseHeader
-	124, // 108: kvraft.v1.DeletePushTokenRequest.request_id:type_name -> kvraft.v1.RequestId
-	4,   // 109: kvraft.v1.DeletePushTokenRequest.kind:type_name -> kvraft.v1.PushTokenKind
-	125, // 110: kvraft.v1.DeletePushTokenResponse.header:type_name -> kvraft.v1.ResponseHeader
-	63,  // 111: kvraft.v1.PushEntry.token:type_name -> kvraft.v1.PushToken
-	123, // 112: kvraft.v1.PushEntry.create_time:type_name -> google.protobuf.Timestamp
-	122, // 113: kvraft.v1.PushEntry.alert:type_name -> kvraft.v1.PushEntry.Alert
-	63,  // 114: kvraft.v1.PushEntry.voip_token:type_name -> kvraft.v1.PushToken
-	126, // 115: kvraft.v1.LeasePushEntriesRequest.lease_duration:type_name -> google.protobuf.Duration
-	126, // 116: kvraft.v1.LeasePushEntriesRequest.wait:type_name -> google.protobuf.Duration
-	124, // 117: kvraft.v1.LeasePushEntriesRequest.request_id:type_name -> kvraft.v1.RequestId
-	125, // 118: kvraft.v1.LeasePushEntriesResponse.header:type_name -> kvraft.v1.ResponseHeader
-	68,  // 119: kvraft.v1.LeasePushEntriesResponse.entries:type_name -> kvraft.v1.PushEntry
-	5,   // 120: kvraft.v1.PushResult.outcome:type_name -> kvraft.v1.PushOutcome
-	126, // 121: kvraft.v1.PushResult.retry_delay:type_name -> google.protobuf.Duration
-	4,   // 122: kvraft.v1.PushResult.token_kind:type_name -> kvraft.v1.PushTokenKind
-	71,  // 123: kvraft.v1.AcknowledgePushEntriesRequest.results:type_name -> kvraft.v1.PushResult
-	124, // 124: kvraft.v1.AcknowledgePushEntriesRequest.request_id:type_name -> kvraft.v1.RequestId
-	125, // 125: kvraft.v1.AcknowledgePushEntriesResponse.header:type_name -> kvraft.v1.ResponseHeader
-	11,  // 126: kvraft.v1.Media.ref:type_name -> kvraft.v1.MediaRef
-	123, // 127: kvraft.v1.Media.create_time:type_name -> google.protobuf.Timestamp
-	123, // 128: kvraft.v1.Media.expire_time:type_name -> google.protobuf.Timestamp
-	124, // 129: kvraft.v1.DeleteMediaRequest.request_id:type_name -> kvraft.v1.RequestId
-	125, // 130: kvraft.v1.DeleteMediaResponse.header:type_name -> kvraft.v1.ResponseHeader
-	74,  // 131: kvraft.v1.ReserveMediaResponse.media:type_name -> kvraft.v1.Media
-	10,  // 132: kvraft.v1.UpdateUploadCommand.step:type_name -> kvraft.v1.UpdateUploadCommand.Step
-	74,  // 133: kvraft.v1.UpdateUploadResponse.media:type_name -> kvraft.v1.Media
-	6,   // 134: kvraft.v1.Subscription.kinds:type_name -> kvraft.v1.ChangeKind
-	126, // 135: kvraft.v1.Subscription.max_age:type_name -> google.protobuf.Duration
-	6,   // 136: kvraft.v1.ChangeEvent.kind:type_name -> kvraft.v1.ChangeKind
-	123, // 137: kvraft.v1.ChangeEvent.time:type_name -> google.protobuf.Timestamp
-	12,  // 138: kvraft.v1.ChangeEvent.message:type_name -> kvraft.v1.Message
-	86,  // 139: kvraft.v1.ChangeBatch.events:type_name -> kvraft.v1.ChangeEvent
-	89,  // 140: kvraft.v1.AcknowledgeChangesRequest.results:type_name -> kvraft.v1.ChangeResult
-	124, // 141: kvraft.v1.AcknowledgeChangesRequest.request_id:type_name -> kvraft.v1.RequestId
-	126, // 142: kvraft.v1.ChangeResult.retry_delay:type_name -> google.protobuf.Duration
-	125, // 143: kvraft.v1.AcknowledgeChangesResponse.header:type_name -> kvraft.v1.ResponseHeader
-	85,  // 144: kvraft.v1.UpdateSubscriptionCommand.subscription:type_name -> kvraft.v1.Subscription
-	85,  // 145: kvraft.v1.UpdateSubscriptionResult.subscription:type_name -> kvraft.v1.Subscription
-	87,  // 146: kvraft.v1.LeaseChangesResult.batches:type_name -> kvraft.v1.ChangeBatch
-	14,  // 147: kvraft.v1.MessageEvent.Reacted.reactions:type_name -> kvraft.v1.Reactions
-	1,   // 148: kvraft.v1.MessageEvent.Membership.change:type_name -> kvraft.v1.MembershipChange
-	7,   // 149: kvraft.v1.MessageEvent.Membership.role:type_name -> kvraft.v1.MessageEvent.Membership.GroupRole
-	24,  // 150: kvraft.v1.BatchSendMessagesResponse.Result.response:type_name -> kvraft.v1.SendMessageResponse
-	27,  // 151: kvraft.v1.BatchSendMessagesResponse.Result.error:type_name -> kvraft.v1.SendError
-	34,  // 152: kvraft.v1.ReceiveCommand.Acknowledge.nacks:type_name -> kvraft.v1.Nack
-	12,  // 153: kvraft.v1.ImportHistoryRequest.Item.message:type_name -> kvraft.v1.Message
-	119, // 154: kvraft.v1.ImportHistoryRequest.Item.reactions:type_name -> kvraft.v1.ImportHistoryRequest.Reaction
-	123, // 155: kvraft.v1.ImportHistoryRequest.ReadTime.time:type_name -> google.protobuf.Timestamp
-	9,   // 156: kvraft.v1.ImportHistoryResponse.Limit.kind:type_name -> kvraft.v1.ImportHistoryResponse.Limit.Kind
-	0,   // 157: kvraft.v1.PushEntry.Alert.content_type:type_name -> kvraft.v1.ContentType
-	23,  // 158: kvraft.v1.MessageService.SendMessage:input_type -> kvraft.v1.SendMessageRequest
-	25,  // 159: kvraft.v1.MessageService.BatchSendMessages:input_type -> kvraft.v1.BatchSendMessagesRequest
-	28,  // 160: kvraft.v1.MessageService.EditMessage:input_type -> kvraft.v1.EditMessageRequest
-	30,  // 161: kvraft.v1.MessageService.DeleteMessage:input_type -> kvraft.v1.DeleteMessageRequest
-	32,  // 162: kvraft.v1.MessageService.ReceiveMessages:input_type -> kvraft.v1.ReceiveMessagesRequest
-	39,  // 163: kvraft.v1.MessageService.PullMessages:input_type -> kvraft.v1.PullMessagesRequest
-	41,  // 164: kvraft.v1.MessageService.AcknowledgeMessages:input_type -> kvraft.v1.AcknowledgeMessagesRequest
-	44,  // 165: kvraft.v1.MessageService.GetQueue:input_type -> kvraft.v1.GetQueueRequest
-	46,  // 166: kvraft.v1.MessageService.ListQueues:input_type -> kvraft.v1.ListQueuesRequest
-	48,  // 167: kvraft.v1.MessageService.PurgeQueue:input_type -> kvraft.v1.PurgeQueueRequest
-	51,  // 168: kvraft.v1.MessageService.ListDeadLetters:input_type -> kvraft.v1.ListDeadLettersRequest
-	53,  // 169: kvraft.v1.MessageService.RedriveDeadLetters:input_type -> kvraft.v1.RedriveDeadLettersRequest
-	55,  // 170: kvraft.v1.MessageService.DeleteDeadLetters:input_type -> kvraft.v1.DeleteDeadLettersRequest
-	24,  // 171: kvraft.v1.MessageService.SendMessage:output_type -> kvraft.v1.SendMessageResponse
-	26,  // 172: kvraft.v1.MessageService.BatchSendMessages:output_type -> kvraft.v1.BatchSendMessagesResponse
-	29,  // 173: kvraft.v1.MessageService.EditMessage:output_type -> kvraft.v1.EditMessageResponse
-	31,  // 174: kvraft.v1.MessageService.DeleteMessage:output_type -> kvraft.v1.DeleteMessageResponse
-	35,  // 175: kvraft.v1.MessageService.ReceiveMessages:output_type -> kvraft.v1.ReceiveMessagesResponse
-	40,  // 176: kvraft.v1.MessageService.PullMessages:output_type -> kvraft.v1.PullMessagesResponse
-	42,  // 177: kvraft.v1.MessageService.AcknowledgeMessages:output_type -> kvraft.v1.AcknowledgeMessagesResponse
-	45,  // 178: kvraft.v1.MessageService.GetQueue:output_type -> kvraft.v1.GetQueueResponse
-	47,  // 179: kvraft.v1.MessageService.ListQueues:output_type -> kvraft.v1.ListQueuesResponse
-	49,  // 180: kvraft.v1.MessageService.PurgeQueue:output_type -> kvraft.v1.PurgeQueueResponse
-	52,  // 181: kvraft.v1.MessageService.ListDeadLetters:output_type -> kvraft.v1.ListDeadLettersResponse
-	54,  // 182: kvraft.v1.MessageService.RedriveDeadLetters:output_type -> kvraft.v1.RedriveDeadLettersResponse
-	56,  // 183: kvraft.v1.MessageService.DeleteDeadLetters:output_type -> kvraft.v1.DeleteDeadLettersResponse
-	171, // [171:184] is the sub-list for method output_type
-	158, // [158:171] is the sub-list for method input_type
-	158, // [158:158] is the sub-list for extension type_name
-	158, // [158:158] is the sub-list for extension extendee
-	0,   // [0:158] is the sub-list for field type_name
+	130, // 74: kvraft.v1.LeaseMessagesRequest.lease_duration:type_name -> google.protobuf.Duration
+	130, // 75: kvraft.v1.LeaseMessagesRequest.wait:type_name -> google.protobuf.Duration
+	34,  // 76: kvraft.v1.LeaseMessagesRequest.nacks:type_name -> kvraft.v1.Nack
+	128, // 77: kvraft.v1.LeaseMessagesRequest.request_id:type_name -> kvraft.v1.RequestId
+	129, // 78: kvraft.v1.LeaseMessagesResponse.header:type_name -> kvraft.v1.ResponseHeader
+	37,  // 79: kvraft.v1.LeaseMessagesResponse.deliveries:type_name -> kvraft.v1.Delivery
+	130, // 80: kvraft.v1.LeaseMessagesResponse.remaining:type_name -> google.protobuf.Duration
+	34,  // 81: kvraft.v1.LeaseMessagesCommand.nacks:type_name -> kvraft.v1.Nack
+	34,  // 82: kvraft.v1.AcknowledgeMessagesRequest.nacks:type_name -> kvraft.v1.Nack
+	128, // 83: kvraft.v1.AcknowledgeMessagesRequest.request_id:type_name -> kvraft.v1.RequestId
+	130, // 84: kvraft.v1.AcknowledgeMessagesRequest.lease_duration:type_name -> google.protobuf.Duration
+	129, // 85: kvraft.v1.AcknowledgeMessagesResponse.header:type_name -> kvraft.v1.ResponseHeader
+	132, // 86: kvraft.v1.GetQueueRequest.consistency:type_name -> kvraft.v1.Consistency
+	129, // 87: kvraft.v1.GetQueueResponse.header:type_name -> kvraft.v1.ResponseHeader
+	47,  // 88: kvraft.v1.GetQueueResponse.queue:type_name -> kvraft.v1.Queue
+	132, // 89: kvraft.v1.ListQueuesRequest.consistency:type_name -> kvraft.v1.Consistency
+	129, // 90: kvraft.v1.ListQueuesResponse.header:type_name -> kvraft.v1.ResponseHeader
+	47,  // 91: kvraft.v1.ListQueuesResponse.queues:type_name -> kvraft.v1.Queue
+	128, // 92: kvraft.v1.PurgeQueueRequest.request_id:type_name -> kvraft.v1.RequestId
+	129, // 93: kvraft.v1.PurgeQueueResponse.header:type_name -> kvraft.v1.ResponseHeader
+	12,  // 94: kvraft.v1.DeadLetter.message:type_name -> kvraft.v1.Message
+	127, // 95: kvraft.v1.DeadLetter.dead_time:type_name -> google.protobuf.Timestamp
+	132, // 96: kvraft.v1.ListDeadLettersRequest.consistency:type_name -> kvraft.v1.Consistency
+	129, // 97: kvraft.v1.ListDeadLettersResponse.header:type_name -> kvraft.v1.ResponseHeader
+	54,  // 98: kvraft.v1.ListDeadLettersResponse.dead_letters:type_name -> kvraft.v1.DeadLetter
+	128, // 99: kvraft.v1.RedriveDeadLettersRequest.request_id:type_name -> kvraft.v1.RequestId
+	129, // 100: kvraft.v1.RedriveDeadLettersResponse.header:type_name -> kvraft.v1.ResponseHeader
+	128, // 101: kvraft.v1.DeleteDeadLettersRequest.request_id:type_name -> kvraft.v1.RequestId
+	129, // 102: kvraft.v1.DeleteDeadLettersResponse.header:type_name -> kvraft.v1.ResponseHeader
+	128, // 103: kvraft.v1.MarkReadRequest.request_id:type_name -> kvraft.v1.RequestId
+	129, // 104: kvraft.v1.MarkReadResponse.header:type_name -> kvraft.v1.ResponseHeader
+	122, // 105: kvraft.v1.ImportHistoryRequest.messages:type_name -> kvraft.v1.ImportHistoryRequest.Item
+	124, // 106: kvraft.v1.ImportHistoryRequest.read_times:type_name -> kvraft.v1.ImportHistoryRequest.ReadTime
+	128, // 107: kvraft.v1.ImportHistoryRequest.request_id:type_name -> kvraft.v1.RequestId
+	129, // 108: kvraft.v1.ImportHistoryResponse.header:type_name -> kvraft.v1.ResponseHeader
+	8,   // 109: kvraft.v1.ImportHistoryResponse.outcomes:type_name -> kvraft.v1.ImportHistoryResponse.Outcome
+	125, // 110: kvraft.v1.ImportHistoryResponse.limits:type_name -> kvraft.v1.ImportHistoryResponse.Limit
+	128, // 111: kvraft.v1.ClearConversationRequest.request_id:type_name -> kvraft.v1.RequestId
+	129, // 112: kvraft.v1.ClearConversationResponse.header:type_name -> kvraft.v1.ResponseHeader
+	67,  // 113: kvraft.v1.SetPushTokenRequest.token:type_name -> kvraft.v1.PushToken
+	128, // 114: kvraft.v1.SetPushTokenRequest.request_id:type_name -> kvraft.v1.RequestId
+	4,   // 115: kvraft.v1.SetPushTokenRequest.kind:type_name -> kvraft.v1.PushTokenKind
+	129, // 116: kvraft.v1.SetPushTokenResponse.header:type_name -> kvraft.v1.ResponseHeader
+	128, // 117: kvraft.v1.DeletePushTokenRequest.request_id:type_name -> kvraft.v1.RequestId
+	4,   // 118: kvraft.v1.DeletePushTokenRequest.kind:type_name -> kvraft.v1.PushTokenKind
+	129, // 119: kvraft.v1.DeletePushTokenResponse.header:type_name -> kvraft.v1.ResponseHeader
+	67,  // 120: kvraft.v1.PushEntry.token:type_name -> kvraft.v1.PushToken
+	127, // 121: kvraft.v1.PushEntry.create_time:type_name -> google.protobuf.Timestamp
+	126, // 122: kvraft.v1.PushEntry.alert:type_name -> kvraft.v1.PushEntry.Alert
+	67,  // 123: kvraft.v1.PushEntry.voip_token:type_name -> kvraft.v1.PushToken
+	130, // 124: kvraft.v1.LeasePushEntriesRequest.lease_duration:type_name -> google.protobuf.Duration
+	130, // 125: kvraft.v1.LeasePushEntriesRequest.wait:type_name -> google.protobuf.Duration
+	128, // 126: kvraft.v1.LeasePushEntriesRequest.request_id:type_name -> kvraft.v1.RequestId
+	129, // 127: kvraft.v1.LeasePushEntriesResponse.header:type_name -> kvraft.v1.ResponseHeader
+	72,  // 128: kvraft.v1.LeasePushEntriesResponse.entries:type_name -> kvraft.v1.PushEntry
+	5,   // 129: kvraft.v1.PushResult.outcome:type_name -> kvraft.v1.PushOutcome
+	130, // 130: kvraft.v1.PushResult.retry_delay:type_name -> google.protobuf.Duration
+	4,   // 131: kvraft.v1.PushResult.token_kind:type_name -> kvraft.v1.PushTokenKind
+	75,  // 132: kvraft.v1.AcknowledgePushEntriesRequest.results:type_name -> kvraft.v1.PushResult
+	128, // 133: kvraft.v1.AcknowledgePushEntriesRequest.request_id:type_name -> kvraft.v1.RequestId
+	129, // 134: kvraft.v1.AcknowledgePushEntriesResponse.header:type_name -> kvraft.v1.ResponseHeader
+	11,  // 135: kvraft.v1.Media.ref:type_name -> kvraft.v1.MediaRef
+	127, // 136: kvraft.v1.Media.create_time:type_name -> google.protobuf.Timestamp
+	127, // 137: kvraft.v1.Media.expire_time:type_name -> google.protobuf.Timestamp
+	128, // 138: kvraft.v1.DeleteMediaRequest.request_id:type_name -> kvraft.v1.RequestId
+	129, // 139: kvraft.v1.DeleteMediaResponse.header:type_name -> kvraft.v1.ResponseHeader
+	78,  // 140: kvraft.v1.ReserveMediaResponse.media:type_name -> kvraft.v1.Media
+	10,  // 141: kvraft.v1.UpdateUploadCommand.step:type_name -> kvraft.v1.UpdateUploadCommand.Step
+	78,  // 142: kvraft.v1.UpdateUploadResponse.media:type_name -> kvraft.v1.Media
+	6,   // 143: kvraft.v1.Subscription.kinds:type_name -> kvraft.v1.ChangeKind
+	130, // 144: kvraft.v1.Subscription.max_age:type_name -> google.protobuf.Duration
+	6,   // 145: kvraft.v1.ChangeEvent.kind:type_name -> kvraft.v1.ChangeKind
+	127, // 146: kvraft.v1.ChangeEvent.time:type_name -> google.protobuf.Timestamp
+	12,  // 147: kvraft.v1.ChangeEvent.message:type_name -> kvraft.v1.Message
+	90,  // 148: kvraft.v1.ChangeBatch.events:type_name -> kvraft.v1.ChangeEvent
+	93,  // 149: kvraft.v1.AcknowledgeChangesRequest.results:type_name -> kvraft.v1.ChangeResult
+	128, // 150: kvraft.v1.AcknowledgeChangesRequest.request_id:type_name -> kvraft.v1.RequestId
+	130, // 151: kvraft.v1.ChangeResult.retry_delay:type_name -> google.protobuf.Duration
+	129, // 152: kvraft.v1.AcknowledgeChangesResponse.header:type_name -> kvraft.v1.ResponseHeader
+	89,  // 153: kvraft.v1.UpdateSubscriptionCommand.subscription:type_name -> kvraft.v1.Subscription
+	89,  // 154: kvraft.v1.UpdateSubscriptionResult.subscription:type_name -> kvraft.v1.Subscription
+	91,  // 155: kvraft.v1.LeaseChangesResult.batches:type_name -> kvraft.v1.ChangeBatch
+	14,  // 156: kvraft.v1.MessageEvent.Reacted.reactions:type_name -> kvraft.v1.Reactions
+	1,   // 157: kvraft.v1.MessageEvent.Membership.change:type_name -> kvraft.v1.MembershipChange
+	7,   // 158: kvraft.v1.MessageEvent.Membership.role:type_name -> kvraft.v1.MessageEvent.Membership.GroupRole
+	24,  // 159: kvraft.v1.BatchSendMessagesResponse.Result.response:type_name -> kvraft.v1.SendMessageResponse
+	27,  // 160: kvraft.v1.BatchSendMessagesResponse.Result.error:type_name -> kvraft.v1.SendError
+	34,  // 161: kvraft.v1.ReceiveCommand.Acknowledge.nacks:type_name -> kvraft.v1.Nack
+	12,  // 162: kvraft.v1.ImportHistoryRequest.Item.message:type_name -> kvraft.v1.Message
+	123, // 163: kvraft.v1.ImportHistoryRequest.Item.reactions:type_name -> kvraft.v1.ImportHistoryRequest.Reaction
+	127, // 164: kvraft.v1.ImportHistoryRequest.ReadTime.time:type_name -> google.protobuf.Timestamp
+	9,   // 165: kvraft.v1.ImportHistoryResponse.Limit.kind:type_name -> kvraft.v1.ImportHistoryResponse.Limit.Kind
+	0,   // 166: kvraft.v1.PushEntry.Alert.content_type:type_name -> kvraft.v1.ContentType
+	23,  // 167: kvraft.v1.MessageService.SendMessage:input_type -> kvraft.v1.SendMessageRequest
+	25,  // 168: kvraft.v1.MessageService.BatchSendMessages:input_type -> kvraft.v1.BatchSendMessagesRequest
+	28,  // 169: kvraft.v1.MessageService.EditMessage:input_type -> kvraft.v1.EditMessageRequest
+	30,  // 170: kvraft.v1.MessageService.DeleteMessage:input_type -> kvraft.v1.DeleteMessageRequest
+	32,  // 171: kvraft.v1.MessageService.ReceiveMessages:input_type -> kvraft.v1.ReceiveMessagesRequest
+	39,  // 172: kvraft.v1.MessageService.PullMessages:input_type -> kvraft.v1.PullMessagesRequest
+	41,  // 173: kvraft.v1.MessageService.LeaseMessages:input_type -> kvraft.v1.LeaseMessagesRequest
+	45,  // 174: kvraft.v1.MessageService.AcknowledgeMessages:input_type -> kvraft.v1.AcknowledgeMessagesRequest
+	48,  // 175: kvraft.v1.MessageService.GetQueue:input_type -> kvraft.v1.GetQueueRequest
+	50,  // 176: kvraft.v1.MessageService.ListQueues:input_type -> kvraft.v1.ListQueuesRequest
+	52,  // 177: kvraft.v1.MessageService.PurgeQueue:input_type -> kvraft.v1.PurgeQueueRequest
+	55,  // 178: kvraft.v1.MessageService.ListDeadLetters:input_type -> kvraft.v1.ListDeadLettersRequest
+	57,  // 179: kvraft.v1.MessageService.RedriveDeadLetters:input_type -> kvraft.v1.RedriveDeadLettersRequest
+	59,  // 180: kvraft.v1.MessageService.DeleteDeadLetters:input_type -> kvraft.v1.DeleteDeadLettersRequest
+	24,  // 181: kvraft.v1.MessageService.SendMessage:output_type -> kvraft.v1.SendMessageResponse
+	26,  // 182: kvraft.v1.MessageService.BatchSendMessages:output_type -> kvraft.v1.BatchSendMessagesResponse
+	29,  // 183: kvraft.v1.MessageService.EditMessage:output_type -> kvraft.v1.EditMessageResponse
+	31,  // 184: kvraft.v1.MessageService.DeleteMessage:output_type -> kvraft.v1.DeleteMessageResponse
+	35,  // 185: kvraft.v1.MessageService.ReceiveMessages:output_type -> kvraft.v1.ReceiveMessagesResponse
+	40,  // 186: kvraft.v1.MessageService.PullMessages:output_type -> kvraft.v1.PullMessagesResponse
+	42,  // 187: kvraft.v1.MessageService.LeaseMessages:output_type -> kvraft.v1.LeaseMessagesResponse
+	46,  // 188: kvraft.v1.MessageService.AcknowledgeMessages:output_type -> kvraft.v1.AcknowledgeMessagesResponse
+	49,  // 189: kvraft.v1.MessageService.GetQueue:output_type -> kvraft.v1.GetQueueResponse
+	51,  // 190: kvraft.v1.MessageService.ListQueues:output_type -> kvraft.v1.ListQueuesResponse
+	53,  // 191: kvraft.v1.MessageService.PurgeQueue:output_type -> kvraft.v1.PurgeQueueResponse
+	56,  // 192: kvraft.v1.MessageService.ListDeadLetters:output_type -> kvraft.v1.ListDeadLettersResponse
+	58,  // 193: kvraft.v1.MessageService.RedriveDeadLetters:output_type -> kvraft.v1.RedriveDeadLettersResponse
+	60,  // 194: kvraft.v1.MessageService.DeleteDeadLetters:output_type -> kvraft.v1.DeleteDeadLettersResponse
+	181, // [181:195] is the sub-list for method output_type
+	167, // [167:181] is the sub-list for method input_type
+	167, // [167:167] is the sub-list for extension type_name
+	167, // [167:167] is the sub-list for extension extendee
+	0,   // [0:167] is the sub-list for field type_name
 }
 
 func init() { file_kvraft_v1_message_proto_init() }
@@ -11180,25 +11659,25 @@ func file_kvraft_v1_message_proto_init() {
 		(*ReceiveEvent_Closed_)(nil),
 		(*ReceiveEvent_CommandRefused_)(nil),
 	}
-	file_kvraft_v1_message_proto_msgTypes[46].OneofWrappers = []any{
+	file_kvraft_v1_message_proto_msgTypes[50].OneofWrappers = []any{
 		(*MarkReadRequest_PeerId)(nil),
 		(*MarkReadRequest_GroupId)(nil),
 	}
-	file_kvraft_v1_message_proto_msgTypes[48].OneofWrappers = []any{}
-	file_kvraft_v1_message_proto_msgTypes[50].OneofWrappers = []any{
+	file_kvraft_v1_message_proto_msgTypes[52].OneofWrappers = []any{}
+	file_kvraft_v1_message_proto_msgTypes[54].OneofWrappers = []any{
 		(*ClearConversationRequest_PeerId)(nil),
 		(*ClearConversationRequest_GroupId)(nil),
 	}
-	file_kvraft_v1_message_proto_msgTypes[75].OneofWrappers = []any{
+	file_kvraft_v1_message_proto_msgTypes[79].OneofWrappers = []any{
 		(*ChangeEvent_Message)(nil),
 		(*ChangeEvent_ErasedUserId)(nil),
 		(*ChangeEvent_LostEvents)(nil),
 	}
-	file_kvraft_v1_message_proto_msgTypes[89].OneofWrappers = []any{
+	file_kvraft_v1_message_proto_msgTypes[93].OneofWrappers = []any{
 		(*MessageEvent_Synchronize_PeerId)(nil),
 		(*MessageEvent_Synchronize_GroupId)(nil),
 	}
-	file_kvraft_v1_message_proto_msgTypes[97].OneofWrappers = []any{
+	file_kvraft_v1_message_proto_msgTypes[101].OneofWrappers = []any{
 		(*BatchSendMessagesResponse_Result_Response)(nil),
 		(*BatchSendMessagesResponse_Result_Error)(nil),
 	}
@@ -11208,7 +11687,7 @@ func file_kvraft_v1_message_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_kvraft_v1_message_proto_rawDesc), len(file_kvraft_v1_message_proto_rawDesc)),
 			NumEnums:      11,
-			NumMessages:   112,
+			NumMessages:   116,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -33,6 +33,7 @@ const (
 	MessageService_DeleteMessage_FullMethodName       = "/kvraft.v1.MessageService/DeleteMessage"
 	MessageService_ReceiveMessages_FullMethodName     = "/kvraft.v1.MessageService/ReceiveMessages"
 	MessageService_PullMessages_FullMethodName        = "/kvraft.v1.MessageService/PullMessages"
+	MessageService_LeaseMessages_FullMethodName       = "/kvraft.v1.MessageService/LeaseMessages"
 	MessageService_AcknowledgeMessages_FullMethodName = "/kvraft.v1.MessageService/AcknowledgeMessages"
 	MessageService_GetQueue_FullMethodName            = "/kvraft.v1.MessageService/GetQueue"
 	MessageService_ListQueues_FullMethodName          = "/kvraft.v1.MessageService/ListQueues"
@@ -112,15 +113,23 @@ type MessageServiceClient interface {
 	// Returns the oldest messages of a queue, with optional long polling. Messages remain queued and
 	// are returned again until acknowledged. Intended for scripts.
 	PullMessages(ctx context.Context, in *PullMessagesRequest, opts ...grpc.CallOption) (*PullMessagesResponse, error)
-	// Acknowledges and deletes messages. Sequence numbers that are no longer queued are skipped. If
-	// `epoch` does not match the device's session (0 if it has none), acknowledges nothing and
-	// returns ABORTED with reason SESSION_SUPERSEDED.
+	// Leases the oldest available messages of a queue to one of several workers, with optional long
+	// polling. No other worker gets them until the lease expires, which counts as a failed delivery.
+	// A message whose lease has expired is then leased alone, so that it cannot fail others with it.
+	// The call can first acknowledge the previous lease, which saves a round trip. While the device
+	// has a session, returns ALREADY_EXISTS with reason SESSION_OPEN.
+	LeaseMessages(ctx context.Context, in *LeaseMessagesRequest, opts ...grpc.CallOption) (*LeaseMessagesResponse, error)
+	// Acknowledges and deletes messages, or extends their lease. Sequence numbers that are no longer
+	// queued are skipped. Without `lease_revision`, an `epoch` that does not match the device's session
+	// (0 if it has none) acknowledges nothing and returns ABORTED with reason SESSION_SUPERSEDED.
 	AcknowledgeMessages(ctx context.Context, in *AcknowledgeMessagesRequest, opts ...grpc.CallOption) (*AcknowledgeMessagesResponse, error)
 	// Returns a queue's statistics. An unknown device returns NOT_FOUND with reason DEVICE_NOT_FOUND.
 	GetQueue(ctx context.Context, in *GetQueueRequest, opts ...grpc.CallOption) (*GetQueueResponse, error)
 	// Lists the queues of a user, or of all users.
 	ListQueues(ctx context.Context, in *ListQueuesRequest, opts ...grpc.CallOption) (*ListQueuesResponse, error)
-	// Deletes all messages in a queue, including scheduled ones. Dead letters are kept.
+	// Deletes all messages in a queue, including scheduled ones. Dead letters are kept. A backlog of more
+	// than 10,000 jobs or 64 MiB is deleted in the background. It is no longer leased or pulled, but a
+	// stream can receive it and GetQueue counts it until then.
 	PurgeQueue(ctx context.Context, in *PurgeQueueRequest, opts ...grpc.CallOption) (*PurgeQueueResponse, error)
 	// Lists messages that could not be delivered, oldest first.
 	ListDeadLetters(ctx context.Context, in *ListDeadLettersRequest, opts ...grpc.CallOption) (*ListDeadLettersResponse, error)
@@ -195,6 +204,16 @@ func (c *messageServiceClient) PullMessages(ctx context.Context, in *PullMessage
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(PullMessagesResponse)
 	err := c.cc.Invoke(ctx, MessageService_PullMessages_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *messageServiceClient) LeaseMessages(ctx context.Context, in *LeaseMessagesRequest, opts ...grpc.CallOption) (*LeaseMessagesResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(LeaseMessagesResponse)
+	err := c.cc.Invoke(ctx, MessageService_LeaseMessages_FullMethodName, in, out, cOpts...)
 	if err != nil {
 		return nil, err
 	}
@@ -341,15 +360,23 @@ type MessageServiceServer interface {
 	// Returns the oldest messages of a queue, with optional long polling. Messages remain queued and
 	// are returned again until acknowledged. Intended for scripts.
 	PullMessages(context.Context, *PullMessagesRequest) (*PullMessagesResponse, error)
-	// Acknowledges and deletes messages. Sequence numbers that are no longer queued are skipped. If
-	// `epoch` does not match the device's session (0 if it has none), acknowledges nothing and
-	// returns ABORTED with reason SESSION_SUPERSEDED.
+	// Leases the oldest available messages of a queue to one of several workers, with optional long
+	// polling. No other worker gets them until the lease expires, which counts as a failed delivery.
+	// A message whose lease has expired is then leased alone, so that it cannot fail others with it.
+	// The call can first acknowledge the previous lease, which saves a round trip. While the device
+	// has a session, returns ALREADY_EXISTS with reason SESSION_OPEN.
+	LeaseMessages(context.Context, *LeaseMessagesRequest) (*LeaseMessagesResponse, error)
+	// Acknowledges and deletes messages, or extends their lease. Sequence numbers that are no longer
+	// queued are skipped. Without `lease_revision`, an `epoch` that does not match the device's session
+	// (0 if it has none) acknowledges nothing and returns ABORTED with reason SESSION_SUPERSEDED.
 	AcknowledgeMessages(context.Context, *AcknowledgeMessagesRequest) (*AcknowledgeMessagesResponse, error)
 	// Returns a queue's statistics. An unknown device returns NOT_FOUND with reason DEVICE_NOT_FOUND.
 	GetQueue(context.Context, *GetQueueRequest) (*GetQueueResponse, error)
 	// Lists the queues of a user, or of all users.
 	ListQueues(context.Context, *ListQueuesRequest) (*ListQueuesResponse, error)
-	// Deletes all messages in a queue, including scheduled ones. Dead letters are kept.
+	// Deletes all messages in a queue, including scheduled ones. Dead letters are kept. A backlog of more
+	// than 10,000 jobs or 64 MiB is deleted in the background. It is no longer leased or pulled, but a
+	// stream can receive it and GetQueue counts it until then.
 	PurgeQueue(context.Context, *PurgeQueueRequest) (*PurgeQueueResponse, error)
 	// Lists messages that could not be delivered, oldest first.
 	ListDeadLetters(context.Context, *ListDeadLettersRequest) (*ListDeadLettersResponse, error)
@@ -384,6 +411,9 @@ func (UnimplementedMessageServiceServer) ReceiveMessages(grpc.BidiStreamingServe
 }
 func (UnimplementedMessageServiceServer) PullMessages(context.Context, *PullMessagesRequest) (*PullMessagesResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method PullMessages not implemented")
+}
+func (UnimplementedMessageServiceServer) LeaseMessages(context.Context, *LeaseMessagesRequest) (*LeaseMessagesResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method LeaseMessages not implemented")
 }
 func (UnimplementedMessageServiceServer) AcknowledgeMessages(context.Context, *AcknowledgeMessagesRequest) (*AcknowledgeMessagesResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method AcknowledgeMessages not implemented")
@@ -520,6 +550,24 @@ func _MessageService_PullMessages_Handler(srv interface{}, ctx context.Context, 
 	}
 	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
 		return srv.(MessageServiceServer).PullMessages(ctx, req.(*PullMessagesRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _MessageService_LeaseMessages_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(LeaseMessagesRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(MessageServiceServer).LeaseMessages(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: MessageService_LeaseMessages_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(MessageServiceServer).LeaseMessages(ctx, req.(*LeaseMessagesRequest))
 	}
 	return interceptor(ctx, in, info, handler)
 }
@@ -676,6 +724,10 @@ var MessageService_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "PullMessages",
 			Handler:    _MessageService_PullMessages_Handler,
+		},
+		{
+			MethodName: "LeaseMessages",
+			Handler:    _MessageService_LeaseMessages_Handler,
 		},
 		{
 			MethodName: "AcknowledgeMessages",

@@ -65,6 +65,7 @@ type UserDataCommand struct {
 	//	*UserDataCommand_RedriveDeadLetters
 	//	*UserDataCommand_DeleteDeadLetters
 	//	*UserDataCommand_FailDelivery
+	//	*UserDataCommand_LeaseMessages
 	//	*UserDataCommand_EraseUser
 	//	*UserDataCommand_RecordExport
 	//	*UserDataCommand_RecordOperation
@@ -393,6 +394,15 @@ func (x *UserDataCommand) GetFailDelivery() *FailDeliveryCommand {
 	if x != nil {
 		if x, ok := x.Command.(*UserDataCommand_FailDelivery); ok {
 			return x.FailDelivery
+		}
+	}
+	return nil
+}
+
+func (x *UserDataCommand) GetLeaseMessages() *LeaseMessagesCommand {
+	if x != nil {
+		if x, ok := x.Command.(*UserDataCommand_LeaseMessages); ok {
+			return x.LeaseMessages
 		}
 	}
 	return nil
@@ -893,6 +903,11 @@ type UserDataCommand_FailDelivery struct {
 	FailDelivery *FailDeliveryCommand `protobuf:"bytes,35,opt,name=fail_delivery,json=failDelivery,proto3,oneof"`
 }
 
+type UserDataCommand_LeaseMessages struct {
+	// Internal: serves MessageService.LeaseMessages.
+	LeaseMessages *LeaseMessagesCommand `protobuf:"bytes,36,opt,name=lease_messages,json=leaseMessages,proto3,oneof"`
+}
+
 type UserDataCommand_EraseUser struct {
 	// Runs AdminService.EraseUser.
 	EraseUser *EraseUserRequest `protobuf:"bytes,40,opt,name=erase_user,json=eraseUser,proto3,oneof"`
@@ -1143,6 +1158,8 @@ func (*UserDataCommand_RedriveDeadLetters) isUserDataCommand_Command() {}
 func (*UserDataCommand_DeleteDeadLetters) isUserDataCommand_Command() {}
 
 func (*UserDataCommand_FailDelivery) isUserDataCommand_Command() {}
+
+func (*UserDataCommand_LeaseMessages) isUserDataCommand_Command() {}
 
 func (*UserDataCommand_EraseUser) isUserDataCommand_Command() {}
 
@@ -1879,6 +1896,7 @@ type UserDataResponse struct {
 	//	*UserDataResponse_RedriveDeadLetters
 	//	*UserDataResponse_DeleteDeadLetters
 	//	*UserDataResponse_FailDelivery
+	//	*UserDataResponse_LeaseMessages
 	//	*UserDataResponse_EraseUser
 	//	*UserDataResponse_RecordExport
 	//	*UserDataResponse_RecordOperation
@@ -2207,6 +2225,15 @@ func (x *UserDataResponse) GetFailDelivery() *FailDeliveryResponse {
 	if x != nil {
 		if x, ok := x.Response.(*UserDataResponse_FailDelivery); ok {
 			return x.FailDelivery
+		}
+	}
+	return nil
+}
+
+func (x *UserDataResponse) GetLeaseMessages() *LeaseMessagesResult {
+	if x != nil {
+		if x, ok := x.Response.(*UserDataResponse_LeaseMessages); ok {
+			return x.LeaseMessages
 		}
 	}
 	return nil
@@ -2708,6 +2735,11 @@ type UserDataResponse_FailDelivery struct {
 	FailDelivery *FailDeliveryResponse `protobuf:"bytes,35,opt,name=fail_delivery,json=failDelivery,proto3,oneof"`
 }
 
+type UserDataResponse_LeaseMessages struct {
+	// Internal: result of LeaseMessagesCommand.
+	LeaseMessages *LeaseMessagesResult `protobuf:"bytes,36,opt,name=lease_messages,json=leaseMessages,proto3,oneof"`
+}
+
 type UserDataResponse_EraseUser struct {
 	// Result of AdminService.EraseUser.
 	EraseUser *EraseUserResponse `protobuf:"bytes,40,opt,name=erase_user,json=eraseUser,proto3,oneof"`
@@ -2958,6 +2990,8 @@ func (*UserDataResponse_RedriveDeadLetters) isUserDataResponse_Response() {}
 func (*UserDataResponse_DeleteDeadLetters) isUserDataResponse_Response() {}
 
 func (*UserDataResponse_FailDelivery) isUserDataResponse_Response() {}
+
+func (*UserDataResponse_LeaseMessages) isUserDataResponse_Response() {}
 
 func (*UserDataResponse_EraseUser) isUserDataResponse_Response() {}
 
@@ -3290,7 +3324,7 @@ var File_kvraft_v1_user_data_proto protoreflect.FileDescriptor
 
 const file_kvraft_v1_user_data_proto_rawDesc = "" +
 	"\n" +
-	"\x19kvraft/v1/user_data.proto\x12\tkvraft.v1\x1a\x15kvraft/v1/admin.proto\x1a\x14kvraft/v1/auth.proto\x1a\x16kvraft/v1/common.proto\x1a\x17kvraft/v1/contact.proto\x1a\x15kvraft/v1/group.proto\x1a\x17kvraft/v1/message.proto\x1a\x19kvraft/v1/operation.proto\x1a\x16kvraft/v1/prekey.proto\x1a\x17kvraft/v1/session.proto\"\xe6)\n" +
+	"\x19kvraft/v1/user_data.proto\x12\tkvraft.v1\x1a\x15kvraft/v1/admin.proto\x1a\x14kvraft/v1/auth.proto\x1a\x16kvraft/v1/common.proto\x1a\x17kvraft/v1/contact.proto\x1a\x15kvraft/v1/group.proto\x1a\x17kvraft/v1/message.proto\x1a\x19kvraft/v1/operation.proto\x1a\x16kvraft/v1/prekey.proto\x1a\x17kvraft/v1/session.proto\"\xc5*\n" +
 	"\x0fUserDataCommand\x12K\n" +
 	"\x0fregister_device\x18\x01 \x01(\v2 .kvraft.v1.RegisterDeviceRequestH\x00R\x0eregisterDevice\x12E\n" +
 	"\rremove_device\x18\x02 \x01(\v2\x1e.kvraft.v1.RemoveDeviceRequestH\x00R\fremoveDevice\x12B\n" +
@@ -3327,7 +3361,9 @@ const file_kvraft_v1_user_data_proto_rawDesc = "" +
 	"\x14redrive_dead_letters\x18! \x01(\v2$.kvraft.v1.RedriveDeadLettersRequestH\x00R\x12redriveDeadLetters\x12U\n" +
 	"\x13delete_dead_letters\x18\" \x01(\v2#.kvraft.v1.DeleteDeadLettersRequestH\x00R\x11deleteDeadLetters\x12X\n" +
 	"\rfail_delivery\x18# \x01(\v2\x1e.kvraft.v1.FailDeliveryCommandB\x11\xaa\xbb\x18\r\n" +
-	"\auser_id\x18\x04 \x02H\x00R\ffailDelivery\x12<\n" +
+	"\auser_id\x18\x04 \x02H\x00R\ffailDelivery\x12]\n" +
+	"\x0elease_messages\x18$ \x01(\v2\x1f.kvraft.v1.LeaseMessagesCommandB\x13\xaa\xbb\x18\x0f\n" +
+	"\auser_id\x18\x04 \x02(\tH\x00R\rleaseMessages\x12<\n" +
 	"\n" +
 	"erase_user\x18( \x01(\v2\x1b.kvraft.v1.EraseUserRequestH\x00R\teraseUser\x12X\n" +
 	"\rrecord_export\x18) \x01(\v2\x1e.kvraft.v1.RecordExportCommandB\x11\xaa\xbb\x18\r\n" +
@@ -3430,7 +3466,7 @@ const file_kvraft_v1_user_data_proto_rawDesc = "" +
 	"\tis_lookup\x18\x03 \x01(\bR\bisLookup\"9\n" +
 	"\x16RecordOperationCommand\x12\x1f\n" +
 	"\asubject\x18\x01 \x01(\tB\x05\xb0\xbb\x18\x80\x02R\asubject\"\x15\n" +
-	"\x13ForceRewriteCommand\"\xbc(\n" +
+	"\x13ForceRewriteCommand\"\x85)\n" +
 	"\x10UserDataResponse\x12L\n" +
 	"\x0fregister_device\x18\x01 \x01(\v2!.kvraft.v1.RegisterDeviceResponseH\x00R\x0eregisterDevice\x12F\n" +
 	"\rremove_device\x18\x02 \x01(\v2\x1f.kvraft.v1.RemoveDeviceResponseH\x00R\fremoveDevice\x12C\n" +
@@ -3462,7 +3498,8 @@ const file_kvraft_v1_user_data_proto_rawDesc = "" +
 	"purgeQueue\x12Y\n" +
 	"\x14redrive_dead_letters\x18! \x01(\v2%.kvraft.v1.RedriveDeadLettersResponseH\x00R\x12redriveDeadLetters\x12V\n" +
 	"\x13delete_dead_letters\x18\" \x01(\v2$.kvraft.v1.DeleteDeadLettersResponseH\x00R\x11deleteDeadLetters\x12F\n" +
-	"\rfail_delivery\x18# \x01(\v2\x1f.kvraft.v1.FailDeliveryResponseH\x00R\ffailDelivery\x12=\n" +
+	"\rfail_delivery\x18# \x01(\v2\x1f.kvraft.v1.FailDeliveryResponseH\x00R\ffailDelivery\x12G\n" +
+	"\x0elease_messages\x18$ \x01(\v2\x1e.kvraft.v1.LeaseMessagesResultH\x00R\rleaseMessages\x12=\n" +
 	"\n" +
 	"erase_user\x18( \x01(\v2\x1c.kvraft.v1.EraseUserResponseH\x00R\teraseUser\x12F\n" +
 	"\rrecord_export\x18) \x01(\v2\x1f.kvraft.v1.RecordExportResponseH\x00R\frecordExport\x12O\n" +
@@ -3572,106 +3609,108 @@ var file_kvraft_v1_user_data_proto_goTypes = []any{
 	(*PurgeQueueRequest)(nil),                  // 36: kvraft.v1.PurgeQueueRequest
 	(*RedriveDeadLettersRequest)(nil),          // 37: kvraft.v1.RedriveDeadLettersRequest
 	(*DeleteDeadLettersRequest)(nil),           // 38: kvraft.v1.DeleteDeadLettersRequest
-	(*EraseUserRequest)(nil),                   // 39: kvraft.v1.EraseUserRequest
-	(*SuspendUserRequest)(nil),                 // 40: kvraft.v1.SuspendUserRequest
-	(*UpdateQuotasRequest)(nil),                // 41: kvraft.v1.UpdateQuotasRequest
-	(*UpdateLifetimePolicyRequest)(nil),        // 42: kvraft.v1.UpdateLifetimePolicyRequest
-	(*UpdateRoleRequest)(nil),                  // 43: kvraft.v1.UpdateRoleRequest
-	(*DeleteRoleRequest)(nil),                  // 44: kvraft.v1.DeleteRoleRequest
-	(*UpdatePrincipalRequest)(nil),             // 45: kvraft.v1.UpdatePrincipalRequest
-	(*DeletePrincipalRequest)(nil),             // 46: kvraft.v1.DeletePrincipalRequest
-	(*CreateTokenRequest)(nil),                 // 47: kvraft.v1.CreateTokenRequest
-	(*DeleteTokenRequest)(nil),                 // 48: kvraft.v1.DeleteTokenRequest
-	(*EnableAuthRequest)(nil),                  // 49: kvraft.v1.EnableAuthRequest
-	(*DisableAuthRequest)(nil),                 // 50: kvraft.v1.DisableAuthRequest
-	(*UpdateIssuerRequest)(nil),                // 51: kvraft.v1.UpdateIssuerRequest
-	(*DeleteIssuerRequest)(nil),                // 52: kvraft.v1.DeleteIssuerRequest
-	(*UpdateUserSettingsRequest)(nil),          // 53: kvraft.v1.UpdateUserSettingsRequest
-	(*EditMessageRequest)(nil),                 // 54: kvraft.v1.EditMessageRequest
-	(*DeleteMessageRequest)(nil),               // 55: kvraft.v1.DeleteMessageRequest
-	(*MarkReadRequest)(nil),                    // 56: kvraft.v1.MarkReadRequest
-	(*SetPushTokenRequest)(nil),                // 57: kvraft.v1.SetPushTokenRequest
-	(*DeletePushTokenRequest)(nil),             // 58: kvraft.v1.DeletePushTokenRequest
-	(*LeasePushEntriesRequest)(nil),            // 59: kvraft.v1.LeasePushEntriesRequest
-	(*AcknowledgePushEntriesRequest)(nil),      // 60: kvraft.v1.AcknowledgePushEntriesRequest
-	(*UpdateConversationSettingsRequest)(nil),  // 61: kvraft.v1.UpdateConversationSettingsRequest
-	(*ClearConversationRequest)(nil),           // 62: kvraft.v1.ClearConversationRequest
-	(*SetReactionRequest)(nil),                 // 63: kvraft.v1.SetReactionRequest
-	(*ImportHistoryRequest)(nil),               // 64: kvraft.v1.ImportHistoryRequest
-	(*ImportGroupRequest)(nil),                 // 65: kvraft.v1.ImportGroupRequest
-	(*DeleteMediaRequest)(nil),                 // 66: kvraft.v1.DeleteMediaRequest
-	(*ReserveMediaCommand)(nil),                // 67: kvraft.v1.ReserveMediaCommand
-	(*UpdateUploadCommand)(nil),                // 68: kvraft.v1.UpdateUploadCommand
-	(*BindMediaStoreCommand)(nil),              // 69: kvraft.v1.BindMediaStoreCommand
-	(*ForgetMediaCommand)(nil),                 // 70: kvraft.v1.ForgetMediaCommand
-	(*UpdateSubscriptionCommand)(nil),          // 71: kvraft.v1.UpdateSubscriptionCommand
-	(*DeleteSubscriptionCommand)(nil),          // 72: kvraft.v1.DeleteSubscriptionCommand
-	(*LeaseChangesCommand)(nil),                // 73: kvraft.v1.LeaseChangesCommand
-	(*AcknowledgeChangesRequest)(nil),          // 74: kvraft.v1.AcknowledgeChangesRequest
-	(*ContactUpdate)(nil),                      // 75: kvraft.v1.ContactUpdate
-	(*RequestId)(nil),                          // 76: kvraft.v1.RequestId
-	(*RegisterDeviceResponse)(nil),             // 77: kvraft.v1.RegisterDeviceResponse
-	(*RemoveDeviceResponse)(nil),               // 78: kvraft.v1.RemoveDeviceResponse
-	(*OpenSessionResponse)(nil),                // 79: kvraft.v1.OpenSessionResponse
-	(*CloseSessionResponse)(nil),               // 80: kvraft.v1.CloseSessionResponse
-	(*RevokeSessionsResponse)(nil),             // 81: kvraft.v1.RevokeSessionsResponse
-	(*UploadPrekeysResponse)(nil),              // 82: kvraft.v1.UploadPrekeysResponse
-	(*TakePrekeysResponse)(nil),                // 83: kvraft.v1.TakePrekeysResponse
-	(*UpdateContactResponse)(nil),              // 84: kvraft.v1.UpdateContactResponse
-	(*BatchUpdateContactsResponse)(nil),        // 85: kvraft.v1.BatchUpdateContactsResponse
-	(*DeleteContactResponse)(nil),              // 86: kvraft.v1.DeleteContactResponse
-	(*BlockUserResponse)(nil),                  // 87: kvraft.v1.BlockUserResponse
-	(*UnblockUserResponse)(nil),                // 88: kvraft.v1.UnblockUserResponse
-	(*UploadContactsResponse)(nil),             // 89: kvraft.v1.UploadContactsResponse
-	(*CreateGroupResponse)(nil),                // 90: kvraft.v1.CreateGroupResponse
-	(*UpdateGroupResponse)(nil),                // 91: kvraft.v1.UpdateGroupResponse
-	(*DeleteGroupResponse)(nil),                // 92: kvraft.v1.DeleteGroupResponse
-	(*AddGroupMembersResponse)(nil),            // 93: kvraft.v1.AddGroupMembersResponse
-	(*RemoveGroupMembersResponse)(nil),         // 94: kvraft.v1.RemoveGroupMembersResponse
-	(*SetGroupMemberRoleResponse)(nil),         // 95: kvraft.v1.SetGroupMemberRoleResponse
-	(*SendMessageResponse)(nil),                // 96: kvraft.v1.SendMessageResponse
-	(*AcknowledgeMessagesResponse)(nil),        // 97: kvraft.v1.AcknowledgeMessagesResponse
-	(*PurgeQueueResponse)(nil),                 // 98: kvraft.v1.PurgeQueueResponse
-	(*RedriveDeadLettersResponse)(nil),         // 99: kvraft.v1.RedriveDeadLettersResponse
-	(*DeleteDeadLettersResponse)(nil),          // 100: kvraft.v1.DeleteDeadLettersResponse
-	(*EraseUserResponse)(nil),                  // 101: kvraft.v1.EraseUserResponse
-	(*SuspendUserResponse)(nil),                // 102: kvraft.v1.SuspendUserResponse
-	(*UpdateQuotasResponse)(nil),               // 103: kvraft.v1.UpdateQuotasResponse
-	(*UpdateLifetimePolicyResponse)(nil),       // 104: kvraft.v1.UpdateLifetimePolicyResponse
-	(*ForceRewriteResponse)(nil),               // 105: kvraft.v1.ForceRewriteResponse
-	(*UpdateRoleResponse)(nil),                 // 106: kvraft.v1.UpdateRoleResponse
-	(*DeleteRoleResponse)(nil),                 // 107: kvraft.v1.DeleteRoleResponse
-	(*UpdatePrincipalResponse)(nil),            // 108: kvraft.v1.UpdatePrincipalResponse
-	(*DeletePrincipalResponse)(nil),            // 109: kvraft.v1.DeletePrincipalResponse
-	(*CreateTokenResponse)(nil),                // 110: kvraft.v1.CreateTokenResponse
-	(*DeleteTokenResponse)(nil),                // 111: kvraft.v1.DeleteTokenResponse
-	(*EnableAuthResponse)(nil),                 // 112: kvraft.v1.EnableAuthResponse
-	(*DisableAuthResponse)(nil),                // 113: kvraft.v1.DisableAuthResponse
-	(*UpdateIssuerResponse)(nil),               // 114: kvraft.v1.UpdateIssuerResponse
-	(*DeleteIssuerResponse)(nil),               // 115: kvraft.v1.DeleteIssuerResponse
-	(*UpdateUserSettingsResponse)(nil),         // 116: kvraft.v1.UpdateUserSettingsResponse
-	(*EditMessageResponse)(nil),                // 117: kvraft.v1.EditMessageResponse
-	(*DeleteMessageResponse)(nil),              // 118: kvraft.v1.DeleteMessageResponse
-	(*MarkReadResponse)(nil),                   // 119: kvraft.v1.MarkReadResponse
-	(*SetPushTokenResponse)(nil),               // 120: kvraft.v1.SetPushTokenResponse
-	(*DeletePushTokenResponse)(nil),            // 121: kvraft.v1.DeletePushTokenResponse
-	(*LeasePushEntriesResponse)(nil),           // 122: kvraft.v1.LeasePushEntriesResponse
-	(*AcknowledgePushEntriesResponse)(nil),     // 123: kvraft.v1.AcknowledgePushEntriesResponse
-	(*UpdateConversationSettingsResponse)(nil), // 124: kvraft.v1.UpdateConversationSettingsResponse
-	(*ClearConversationResponse)(nil),          // 125: kvraft.v1.ClearConversationResponse
-	(*SetReactionResponse)(nil),                // 126: kvraft.v1.SetReactionResponse
-	(*ImportHistoryResponse)(nil),              // 127: kvraft.v1.ImportHistoryResponse
-	(*ImportGroupResponse)(nil),                // 128: kvraft.v1.ImportGroupResponse
-	(*DeleteMediaResponse)(nil),                // 129: kvraft.v1.DeleteMediaResponse
-	(*ReserveMediaResponse)(nil),               // 130: kvraft.v1.ReserveMediaResponse
-	(*UpdateUploadResponse)(nil),               // 131: kvraft.v1.UpdateUploadResponse
-	(*BindMediaStoreResponse)(nil),             // 132: kvraft.v1.BindMediaStoreResponse
-	(*ForgetMediaResponse)(nil),                // 133: kvraft.v1.ForgetMediaResponse
-	(*UpdateSubscriptionResult)(nil),           // 134: kvraft.v1.UpdateSubscriptionResult
-	(*DeleteSubscriptionResult)(nil),           // 135: kvraft.v1.DeleteSubscriptionResult
-	(*LeaseChangesResult)(nil),                 // 136: kvraft.v1.LeaseChangesResult
-	(*AcknowledgeChangesResponse)(nil),         // 137: kvraft.v1.AcknowledgeChangesResponse
-	(*Session)(nil),                            // 138: kvraft.v1.Session
+	(*LeaseMessagesCommand)(nil),               // 39: kvraft.v1.LeaseMessagesCommand
+	(*EraseUserRequest)(nil),                   // 40: kvraft.v1.EraseUserRequest
+	(*SuspendUserRequest)(nil),                 // 41: kvraft.v1.SuspendUserRequest
+	(*UpdateQuotasRequest)(nil),                // 42: kvraft.v1.UpdateQuotasRequest
+	(*UpdateLifetimePolicyRequest)(nil),        // 43: kvraft.v1.UpdateLifetimePolicyRequest
+	(*UpdateRoleRequest)(nil),                  // 44: kvraft.v1.UpdateRoleRequest
+	(*DeleteRoleRequest)(nil),                  // 45: kvraft.v1.DeleteRoleRequest
+	(*UpdatePrincipalRequest)(nil),             // 46: kvraft.v1.UpdatePrincipalRequest
+	(*DeletePrincipalRequest)(nil),             // 47: kvraft.v1.DeletePrincipalRequest
+	(*CreateTokenRequest)(nil),                 // 48: kvraft.v1.CreateTokenRequest
+	(*DeleteTokenRequest)(nil),                 // 49: kvraft.v1.DeleteTokenRequest
+	(*EnableAuthRequest)(nil),                  // 50: kvraft.v1.EnableAuthRequest
+	(*DisableAuthRequest)(nil),                 // 51: kvraft.v1.DisableAuthRequest
+	(*UpdateIssuerRequest)(nil),                // 52: kvraft.v1.UpdateIssuerRequest
+	(*DeleteIssuerRequest)(nil),                // 53: kvraft.v1.DeleteIssuerRequest
+	(*UpdateUserSettingsRequest)(nil),          // 54: kvraft.v1.UpdateUserSettingsRequest
+	(*EditMessageRequest)(nil),                 // 55: kvraft.v1.EditMessageRequest
+	(*DeleteMessageRequest)(nil),               // 56: kvraft.v1.DeleteMessageRequest
+	(*MarkReadRequest)(nil),                    // 57: kvraft.v1.MarkReadRequest
+	(*SetPushTokenRequest)(nil),                // 58: kvraft.v1.SetPushTokenRequest
+	(*DeletePushTokenRequest)(nil),             // 59: kvraft.v1.DeletePushTokenRequest
+	(*LeasePushEntriesRequest)(nil),            // 60: kvraft.v1.LeasePushEntriesRequest
+	(*AcknowledgePushEntriesRequest)(nil),      // 61: kvraft.v1.AcknowledgePushEntriesRequest
+	(*UpdateConversationSettingsRequest)(nil),  // 62: kvraft.v1.UpdateConversationSettingsRequest
+	(*ClearConversationRequest)(nil),           // 63: kvraft.v1.ClearConversationRequest
+	(*SetReactionRequest)(nil),                 // 64: kvraft.v1.SetReactionRequest
+	(*ImportHistoryRequest)(nil),               // 65: kvraft.v1.ImportHistoryRequest
+	(*ImportGroupRequest)(nil),                 // 66: kvraft.v1.ImportGroupRequest
+	(*DeleteMediaRequest)(nil),                 // 67: kvraft.v1.DeleteMediaRequest
+	(*ReserveMediaCommand)(nil),                // 68: kvraft.v1.ReserveMediaCommand
+	(*UpdateUploadCommand)(nil),                // 69: kvraft.v1.UpdateUploadCommand
+	(*BindMediaStoreCommand)(nil),              // 70: kvraft.v1.BindMediaStoreCommand
+	(*ForgetMediaCommand)(nil),                 // 71: kvraft.v1.ForgetMediaCommand
+	(*UpdateSubscriptionCommand)(nil),          // 72: kvraft.v1.UpdateSubscriptionCommand
+	(*DeleteSubscriptionCommand)(nil),          // 73: kvraft.v1.DeleteSubscriptionCommand
+	(*LeaseChangesCommand)(nil),                // 74: kvraft.v1.LeaseChangesCommand
+	(*AcknowledgeChangesRequest)(nil),          // 75: kvraft.v1.AcknowledgeChangesRequest
+	(*ContactUpdate)(nil),                      // 76: kvraft.v1.ContactUpdate
+	(*RequestId)(nil),                          // 77: kvraft.v1.RequestId
+	(*RegisterDeviceResponse)(nil),             // 78: kvraft.v1.RegisterDeviceResponse
+	(*RemoveDeviceResponse)(nil),               // 79: kvraft.v1.RemoveDeviceResponse
+	(*OpenSessionResponse)(nil),                // 80: kvraft.v1.OpenSessionResponse
+	(*CloseSessionResponse)(nil),               // 81: kvraft.v1.CloseSessionResponse
+	(*RevokeSessionsResponse)(nil),             // 82: kvraft.v1.RevokeSessionsResponse
+	(*UploadPrekeysResponse)(nil),              // 83: kvraft.v1.UploadPrekeysResponse
+	(*TakePrekeysResponse)(nil),                // 84: kvraft.v1.TakePrekeysResponse
+	(*UpdateContactResponse)(nil),              // 85: kvraft.v1.UpdateContactResponse
+	(*BatchUpdateContactsResponse)(nil),        // 86: kvraft.v1.BatchUpdateContactsResponse
+	(*DeleteContactResponse)(nil),              // 87: kvraft.v1.DeleteContactResponse
+	(*BlockUserResponse)(nil),                  // 88: kvraft.v1.BlockUserResponse
+	(*UnblockUserResponse)(nil),                // 89: kvraft.v1.UnblockUserResponse
+	(*UploadContactsResponse)(nil),             // 90: kvraft.v1.UploadContactsResponse
+	(*CreateGroupResponse)(nil),                // 91: kvraft.v1.CreateGroupResponse
+	(*UpdateGroupResponse)(nil),                // 92: kvraft.v1.UpdateGroupResponse
+	(*DeleteGroupResponse)(nil),                // 93: kvraft.v1.DeleteGroupResponse
+	(*AddGroupMembersResponse)(nil),            // 94: kvraft.v1.AddGroupMembersResponse
+	(*RemoveGroupMembersResponse)(nil),         // 95: kvraft.v1.RemoveGroupMembersResponse
+	(*SetGroupMemberRoleResponse)(nil),         // 96: kvraft.v1.SetGroupMemberRoleResponse
+	(*SendMessageResponse)(nil),                // 97: kvraft.v1.SendMessageResponse
+	(*AcknowledgeMessagesResponse)(nil),        // 98: kvraft.v1.AcknowledgeMessagesResponse
+	(*PurgeQueueResponse)(nil),                 // 99: kvraft.v1.PurgeQueueResponse
+	(*RedriveDeadLettersResponse)(nil),         // 100: kvraft.v1.RedriveDeadLettersResponse
+	(*DeleteDeadLettersResponse)(nil),          // 101: kvraft.v1.DeleteDeadLettersResponse
+	(*LeaseMessagesResult)(nil),                // 102: kvraft.v1.LeaseMessagesResult
+	(*EraseUserResponse)(nil),                  // 103: kvraft.v1.EraseUserResponse
+	(*SuspendUserResponse)(nil),                // 104: kvraft.v1.SuspendUserResponse
+	(*UpdateQuotasResponse)(nil),               // 105: kvraft.v1.UpdateQuotasResponse
+	(*UpdateLifetimePolicyResponse)(nil),       // 106: kvraft.v1.UpdateLifetimePolicyResponse
+	(*ForceRewriteResponse)(nil),               // 107: kvraft.v1.ForceRewriteResponse
+	(*UpdateRoleResponse)(nil),                 // 108: kvraft.v1.UpdateRoleResponse
+	(*DeleteRoleResponse)(nil),                 // 109: kvraft.v1.DeleteRoleResponse
+	(*UpdatePrincipalResponse)(nil),            // 110: kvraft.v1.UpdatePrincipalResponse
+	(*DeletePrincipalResponse)(nil),            // 111: kvraft.v1.DeletePrincipalResponse
+	(*CreateTokenResponse)(nil),                // 112: kvraft.v1.CreateTokenResponse
+	(*DeleteTokenResponse)(nil),                // 113: kvraft.v1.DeleteTokenResponse
+	(*EnableAuthResponse)(nil),                 // 114: kvraft.v1.EnableAuthResponse
+	(*DisableAuthResponse)(nil),                // 115: kvraft.v1.DisableAuthResponse
+	(*UpdateIssuerResponse)(nil),               // 116: kvraft.v1.UpdateIssuerResponse
+	(*DeleteIssuerResponse)(nil),               // 117: kvraft.v1.DeleteIssuerResponse
+	(*UpdateUserSettingsResponse)(nil),         // 118: kvraft.v1.UpdateUserSettingsResponse
+	(*EditMessageResponse)(nil),                // 119: kvraft.v1.EditMessageResponse
+	(*DeleteMessageResponse)(nil),              // 120: kvraft.v1.DeleteMessageResponse
+	(*MarkReadResponse)(nil),                   // 121: kvraft.v1.MarkReadResponse
+	(*SetPushTokenResponse)(nil),               // 122: kvraft.v1.SetPushTokenResponse
+	(*DeletePushTokenResponse)(nil),            // 123: kvraft.v1.DeletePushTokenResponse
+	(*LeasePushEntriesResponse)(nil),           // 124: kvraft.v1.LeasePushEntriesResponse
+	(*AcknowledgePushEntriesResponse)(nil),     // 125: kvraft.v1.AcknowledgePushEntriesResponse
+	(*UpdateConversationSettingsResponse)(nil), // 126: kvraft.v1.UpdateConversationSettingsResponse
+	(*ClearConversationResponse)(nil),          // 127: kvraft.v1.ClearConversationResponse
+	(*SetReactionResponse)(nil),                // 128: kvraft.v1.SetReactionResponse
+	(*ImportHistoryResponse)(nil),              // 129: kvraft.v1.ImportHistoryResponse
+	(*ImportGroupResponse)(nil),                // 130: kvraft.v1.ImportGroupResponse
+	(*DeleteMediaResponse)(nil),                // 131: kvraft.v1.DeleteMediaResponse
+	(*ReserveMediaResponse)(nil),               // 132: kvraft.v1.ReserveMediaResponse
+	(*UpdateUploadResponse)(nil),               // 133: kvraft.v1.UpdateUploadResponse
+	(*BindMediaStoreResponse)(nil),             // 134: kvraft.v1.BindMediaStoreResponse
+	(*ForgetMediaResponse)(nil),                // 135: kvraft.v1.ForgetMediaResponse
+	(*UpdateSubscriptionResult)(nil),           // 136: kvraft.v1.UpdateSubscriptionResult
+	(*DeleteSubscriptionResult)(nil),           // 137: kvraft.v1.DeleteSubscriptionResult
+	(*LeaseChangesResult)(nil),                 // 138: kvraft.v1.LeaseChangesResult
+	(*AcknowledgeChangesResponse)(nil),         // 139: kvraft.v1.AcknowledgeChangesResponse
+	(*Session)(nil),                            // 140: kvraft.v1.Session
 }
 var file_kvraft_v1_user_data_proto_depIdxs = []int32{
 	16,  // 0: kvraft.v1.UserDataCommand.register_device:type_name -> kvraft.v1.RegisterDeviceRequest
@@ -3702,120 +3741,122 @@ var file_kvraft_v1_user_data_proto_depIdxs = []int32{
 	37,  // 25: kvraft.v1.UserDataCommand.redrive_dead_letters:type_name -> kvraft.v1.RedriveDeadLettersRequest
 	38,  // 26: kvraft.v1.UserDataCommand.delete_dead_letters:type_name -> kvraft.v1.DeleteDeadLettersRequest
 	4,   // 27: kvraft.v1.UserDataCommand.fail_delivery:type_name -> kvraft.v1.FailDeliveryCommand
-	39,  // 28: kvraft.v1.UserDataCommand.erase_user:type_name -> kvraft.v1.EraseUserRequest
-	6,   // 29: kvraft.v1.UserDataCommand.record_export:type_name -> kvraft.v1.RecordExportCommand
-	7,   // 30: kvraft.v1.UserDataCommand.record_operation:type_name -> kvraft.v1.RecordOperationCommand
-	40,  // 31: kvraft.v1.UserDataCommand.suspend_user:type_name -> kvraft.v1.SuspendUserRequest
-	41,  // 32: kvraft.v1.UserDataCommand.update_quotas:type_name -> kvraft.v1.UpdateQuotasRequest
-	42,  // 33: kvraft.v1.UserDataCommand.update_lifetime_policy:type_name -> kvraft.v1.UpdateLifetimePolicyRequest
-	8,   // 34: kvraft.v1.UserDataCommand.force_rewrite:type_name -> kvraft.v1.ForceRewriteCommand
-	43,  // 35: kvraft.v1.UserDataCommand.update_role:type_name -> kvraft.v1.UpdateRoleRequest
-	44,  // 36: kvraft.v1.UserDataCommand.delete_role:type_name -> kvraft.v1.DeleteRoleRequest
-	45,  // 37: kvraft.v1.UserDataCommand.update_principal:type_name -> kvraft.v1.UpdatePrincipalRequest
-	46,  // 38: kvraft.v1.UserDataCommand.delete_principal:type_name -> kvraft.v1.DeletePrincipalRequest
-	47,  // 39: kvraft.v1.UserDataCommand.create_token:type_name -> kvraft.v1.CreateTokenRequest
-	48,  // 40: kvraft.v1.UserDataCommand.delete_token:type_name -> kvraft.v1.DeleteTokenRequest
-	49,  // 41: kvraft.v1.UserDataCommand.enable_auth:type_name -> kvraft.v1.EnableAuthRequest
-	50,  // 42: kvraft.v1.UserDataCommand.disable_auth:type_name -> kvraft.v1.DisableAuthRequest
-	51,  // 43: kvraft.v1.UserDataCommand.update_issuer:type_name -> kvraft.v1.UpdateIssuerRequest
-	52,  // 44: kvraft.v1.UserDataCommand.delete_issuer:type_name -> kvraft.v1.DeleteIssuerRequest
-	53,  // 45: kvraft.v1.UserDataCommand.update_user_settings:type_name -> kvraft.v1.UpdateUserSettingsRequest
-	54,  // 46: kvraft.v1.UserDataCommand.edit_message:type_name -> kvraft.v1.EditMessageRequest
-	55,  // 47: kvraft.v1.UserDataCommand.delete_message:type_name -> kvraft.v1.DeleteMessageRequest
-	56,  // 48: kvraft.v1.UserDataCommand.mark_read:type_name -> kvraft.v1.MarkReadRequest
-	57,  // 49: kvraft.v1.UserDataCommand.set_push_token:type_name -> kvraft.v1.SetPushTokenRequest
-	58,  // 50: kvraft.v1.UserDataCommand.delete_push_token:type_name -> kvraft.v1.DeletePushTokenRequest
-	59,  // 51: kvraft.v1.UserDataCommand.lease_push_entries:type_name -> kvraft.v1.LeasePushEntriesRequest
-	60,  // 52: kvraft.v1.UserDataCommand.acknowledge_push_entries:type_name -> kvraft.v1.AcknowledgePushEntriesRequest
-	61,  // 53: kvraft.v1.UserDataCommand.update_conversation_settings:type_name -> kvraft.v1.UpdateConversationSettingsRequest
-	62,  // 54: kvraft.v1.UserDataCommand.clear_conversation:type_name -> kvraft.v1.ClearConversationRequest
-	63,  // 55: kvraft.v1.UserDataCommand.set_reaction:type_name -> kvraft.v1.SetReactionRequest
-	64,  // 56: kvraft.v1.UserDataCommand.import_history:type_name -> kvraft.v1.ImportHistoryRequest
-	65,  // 57: kvraft.v1.UserDataCommand.import_group:type_name -> kvraft.v1.ImportGroupRequest
-	66,  // 58: kvraft.v1.UserDataCommand.delete_media:type_name -> kvraft.v1.DeleteMediaRequest
-	67,  // 59: kvraft.v1.UserDataCommand.reserve_media:type_name -> kvraft.v1.ReserveMediaCommand
-	68,  // 60: kvraft.v1.UserDataCommand.update_upload:type_name -> kvraft.v1.UpdateUploadCommand
-	69,  // 61: kvraft.v1.UserDataCommand.bind_media_store:type_name -> kvraft.v1.BindMediaStoreCommand
-	70,  // 62: kvraft.v1.UserDataCommand.forget_media:type_name -> kvraft.v1.ForgetMediaCommand
-	71,  // 63: kvraft.v1.UserDataCommand.update_subscription:type_name -> kvraft.v1.UpdateSubscriptionCommand
-	72,  // 64: kvraft.v1.UserDataCommand.delete_subscription:type_name -> kvraft.v1.DeleteSubscriptionCommand
-	73,  // 65: kvraft.v1.UserDataCommand.lease_changes:type_name -> kvraft.v1.LeaseChangesCommand
-	74,  // 66: kvraft.v1.UserDataCommand.acknowledge_changes:type_name -> kvraft.v1.AcknowledgeChangesRequest
-	75,  // 67: kvraft.v1.ChangeContactsCommand.updates:type_name -> kvraft.v1.ContactUpdate
-	76,  // 68: kvraft.v1.ChangeContactsCommand.request_id:type_name -> kvraft.v1.RequestId
-	77,  // 69: kvraft.v1.UserDataResponse.register_device:type_name -> kvraft.v1.RegisterDeviceResponse
-	78,  // 70: kvraft.v1.UserDataResponse.remove_device:type_name -> kvraft.v1.RemoveDeviceResponse
-	79,  // 71: kvraft.v1.UserDataResponse.open_session:type_name -> kvraft.v1.OpenSessionResponse
-	80,  // 72: kvraft.v1.UserDataResponse.close_session:type_name -> kvraft.v1.CloseSessionResponse
-	81,  // 73: kvraft.v1.UserDataResponse.revoke_sessions:type_name -> kvraft.v1.RevokeSessionsResponse
-	82,  // 74: kvraft.v1.UserDataResponse.upload_prekeys:type_name -> kvraft.v1.UploadPrekeysResponse
-	83,  // 75: kvraft.v1.UserDataResponse.take_prekeys:type_name -> kvraft.v1.TakePrekeysResponse
-	10,  // 76: kvraft.v1.UserDataResponse.connect_device:type_name -> kvraft.v1.ConnectDeviceResult
-	12,  // 77: kvraft.v1.UserDataResponse.renew_gateway_lease:type_name -> kvraft.v1.RenewGatewayLeaseResponse
-	11,  // 78: kvraft.v1.UserDataResponse.set_reachability:type_name -> kvraft.v1.SetReachabilityResponse
-	84,  // 79: kvraft.v1.UserDataResponse.update_contact:type_name -> kvraft.v1.UpdateContactResponse
-	85,  // 80: kvraft.v1.UserDataResponse.batch_update_contacts:type_name -> kvraft.v1.BatchUpdateContactsResponse
-	86,  // 81: kvraft.v1.UserDataResponse.delete_contact:type_name -> kvraft.v1.DeleteContactResponse
-	87,  // 82: kvraft.v1.UserDataResponse.block_user:type_name -> kvraft.v1.BlockUserResponse
-	88,  // 83: kvraft.v1.UserDataResponse.unblock_user:type_name -> kvraft.v1.UnblockUserResponse
-	89,  // 84: kvraft.v1.UserDataResponse.change_contacts:type_name -> kvraft.v1.UploadContactsResponse
-	90,  // 85: kvraft.v1.UserDataResponse.create_group:type_name -> kvraft.v1.CreateGroupResponse
-	91,  // 86: kvraft.v1.UserDataResponse.update_group:type_name -> kvraft.v1.UpdateGroupResponse
-	92,  // 87: kvraft.v1.UserDataResponse.delete_group:type_name -> kvraft.v1.DeleteGroupResponse
-	93,  // 88: kvraft.v1.UserDataResponse.add_group_members:type_name -> kvraft.v1.AddGroupMembersResponse
-	94,  // 89: kvraft.v1.UserDataResponse.remove_group_members:type_name -> kvraft.v1.RemoveGroupMembersResponse
-	95,  // 90: kvraft.v1.UserDataResponse.set_group_member_role:type_name -> kvraft.v1.SetGroupMemberRoleResponse
-	96,  // 91: kvraft.v1.UserDataResponse.send_message:type_name -> kvraft.v1.SendMessageResponse
-	97,  // 92: kvraft.v1.UserDataResponse.acknowledge_messages:type_name -> kvraft.v1.AcknowledgeMessagesResponse
-	98,  // 93: kvraft.v1.UserDataResponse.purge_queue:type_name -> kvraft.v1.PurgeQueueResponse
-	99,  // 94: kvraft.v1.UserDataResponse.redrive_dead_letters:type_name -> kvraft.v1.RedriveDeadLettersResponse
-	100, // 95: kvraft.v1.UserDataResponse.delete_dead_letters:type_name -> kvraft.v1.DeleteDeadLettersResponse
-	13,  // 96: kvraft.v1.UserDataResponse.fail_delivery:type_name -> kvraft.v1.FailDeliveryResponse
-	101, // 97: kvraft.v1.UserDataResponse.erase_user:type_name -> kvraft.v1.EraseUserResponse
-	14,  // 98: kvraft.v1.UserDataResponse.record_export:type_name -> kvraft.v1.RecordExportResponse
-	15,  // 99: kvraft.v1.UserDataResponse.record_operation:type_name -> kvraft.v1.RecordOperationResponse
-	102, // 100: kvraft.v1.UserDataResponse.suspend_user:type_name -> kvraft.v1.SuspendUserResponse
-	103, // 101: kvraft.v1.UserDataResponse.update_quotas:type_name -> kvraft.v1.UpdateQuotasResponse
-	104, // 102: kvraft.v1.UserDataResponse.update_lifetime_policy:type_name -> kvraft.v1.UpdateLifetimePolicyResponse
-	105, // 103: kvraft.v1.UserDataResponse.force_rewrite:type_name -> kvraft.v1.ForceRewriteResponse
-	106, // 104: kvraft.v1.UserDataResponse.update_role:type_name -> kvraft.v1.UpdateRoleResponse
-	107, // 105: kvraft.v1.UserDataResponse.delete_role:type_name -> kvraft.v1.DeleteRoleResponse
-	108, // 106: kvraft.v1.UserDataResponse.update_principal:type_name -> kvraft.v1.UpdatePrincipalResponse
-	109, // 107: kvraft.v1.UserDataResponse.delete_principal:type_name -> kvraft.v1.DeletePrincipalResponse
-	110, // 108: kvraft.v1.UserDataResponse.create_token:type_name -> kvraft.v1.CreateTokenResponse
-	111, // 109: kvraft.v1.UserDataResponse.delete_token:type_name -> kvraft.v1.DeleteTokenResponse
-	112, // 110: kvraft.v1.UserDataResponse.enable_auth:type_name -> kvraft.v1.EnableAuthResponse
-	113, // 111: kvraft.v1.UserDataResponse.disable_auth:type_name -> kvraft.v1.DisableAuthResponse
-	114, // 112: kvraft.v1.UserDataResponse.update_issuer:type_name -> kvraft.v1.UpdateIssuerResponse
-	115, // 113: kvraft.v1.UserDataResponse.delete_issuer:type_name -> kvraft.v1.DeleteIssuerResponse
-	116, // 114: kvraft.v1.UserDataResponse.update_user_settings:type_name -> kvraft.v1.UpdateUserSettingsResponse
-	117, // 115: kvraft.v1.UserDataResponse.edit_message:type_name -> kvraft.v1.EditMessageResponse
-	118, // 116: kvraft.v1.UserDataResponse.delete_message:type_name -> kvraft.v1.DeleteMessageResponse
-	119, // 117: kvraft.v1.UserDataResponse.mark_read:type_name -> kvraft.v1.MarkReadResponse
-	120, // 118: kvraft.v1.UserDataResponse.set_push_token:type_name -> kvraft.v1.SetPushTokenResponse
-	121, // 119: kvraft.v1.UserDataResponse.delete_push_token:type_name -> kvraft.v1.DeletePushTokenResponse
-	122, // 120: kvraft.v1.UserDataResponse.lease_push_entries:type_name -> kvraft.v1.LeasePushEntriesResponse
-	123, // 121: kvraft.v1.UserDataResponse.acknowledge_push_entries:type_name -> kvraft.v1.AcknowledgePushEntriesResponse
-	124, // 122: kvraft.v1.UserDataResponse.update_conversation_settings:type_name -> kvraft.v1.UpdateConversationSettingsResponse
-	125, // 123: kvraft.v1.UserDataResponse.clear_conversation:type_name -> kvraft.v1.ClearConversationResponse
-	126, // 124: kvraft.v1.UserDataResponse.set_reaction:type_name -> kvraft.v1.SetReactionResponse
-	127, // 125: kvraft.v1.UserDataResponse.import_history:type_name -> kvraft.v1.ImportHistoryResponse
-	128, // 126: kvraft.v1.UserDataResponse.import_group:type_name -> kvraft.v1.ImportGroupResponse
-	129, // 127: kvraft.v1.UserDataResponse.delete_media:type_name -> kvraft.v1.DeleteMediaResponse
-	130, // 128: kvraft.v1.UserDataResponse.reserve_media:type_name -> kvraft.v1.ReserveMediaResponse
-	131, // 129: kvraft.v1.UserDataResponse.update_upload:type_name -> kvraft.v1.UpdateUploadResponse
-	132, // 130: kvraft.v1.UserDataResponse.bind_media_store:type_name -> kvraft.v1.BindMediaStoreResponse
-	133, // 131: kvraft.v1.UserDataResponse.forget_media:type_name -> kvraft.v1.ForgetMediaResponse
-	134, // 132: kvraft.v1.UserDataResponse.update_subscription:type_name -> kvraft.v1.UpdateSubscriptionResult
-	135, // 133: kvraft.v1.UserDataResponse.delete_subscription:type_name -> kvraft.v1.DeleteSubscriptionResult
-	136, // 134: kvraft.v1.UserDataResponse.lease_changes:type_name -> kvraft.v1.LeaseChangesResult
-	137, // 135: kvraft.v1.UserDataResponse.acknowledge_changes:type_name -> kvraft.v1.AcknowledgeChangesResponse
-	138, // 136: kvraft.v1.ConnectDeviceResult.session:type_name -> kvraft.v1.Session
-	137, // [137:137] is the sub-list for method output_type
-	137, // [137:137] is the sub-list for method input_type
-	137, // [137:137] is the sub-list for extension type_name
-	137, // [137:137] is the sub-list for extension extendee
-	0,   // [0:137] is the sub-list for field type_name
+	39,  // 28: kvraft.v1.UserDataCommand.lease_messages:type_name -> kvraft.v1.LeaseMessagesCommand
+	40,  // 29: kvraft.v1.UserDataCommand.erase_user:type_name -> kvraft.v1.EraseUserRequest
+	6,   // 30: kvraft.v1.UserDataCommand.record_export:type_name -> kvraft.v1.RecordExportCommand
+	7,   // 31: kvraft.v1.UserDataCommand.record_operation:type_name -> kvraft.v1.RecordOperationCommand
+	41,  // 32: kvraft.v1.UserDataCommand.suspend_user:type_name -> kvraft.v1.SuspendUserRequest
+	42,  // 33: kvraft.v1.UserDataCommand.update_quotas:type_name -> kvraft.v1.UpdateQuotasRequest
+	43,  // 34: kvraft.v1.UserDataCommand.update_lifetime_policy:type_name -> kvraft.v1.UpdateLifetimePolicyRequest
+	8,   // 35: kvraft.v1.UserDataCommand.force_rewrite:type_name -> kvraft.v1.ForceRewriteCommand
+	44,  // 36: kvraft.v1.UserDataCommand.update_role:type_name -> kvraft.v1.UpdateRoleRequest
+	45,  // 37: kvraft.v1.UserDataCommand.delete_role:type_name -> kvraft.v1.DeleteRoleRequest
+	46,  // 38: kvraft.v1.UserDataCommand.update_principal:type_name -> kvraft.v1.UpdatePrincipalRequest
+	47,  // 39: kvraft.v1.UserDataCommand.delete_principal:type_name -> kvraft.v1.DeletePrincipalRequest
+	48,  // 40: kvraft.v1.UserDataCommand.create_token:type_name -> kvraft.v1.CreateTokenRequest
+	49,  // 41: kvraft.v1.UserDataCommand.delete_token:type_name -> kvraft.v1.DeleteTokenRequest
+	50,  // 42: kvraft.v1.UserDataCommand.enable_auth:type_name -> kvraft.v1.EnableAuthRequest
+	51,  // 43: kvraft.v1.UserDataCommand.disable_auth:type_name -> kvraft.v1.DisableAuthRequest
+	52,  // 44: kvraft.v1.UserDataCommand.update_issuer:type_name -> kvraft.v1.UpdateIssuerRequest
+	53,  // 45: kvraft.v1.UserDataCommand.delete_issuer:type_name -> kvraft.v1.DeleteIssuerRequest
+	54,  // 46: kvraft.v1.UserDataCommand.update_user_settings:type_name -> kvraft.v1.UpdateUserSettingsRequest
+	55,  // 47: kvraft.v1.UserDataCommand.edit_message:type_name -> kvraft.v1.EditMessageRequest
+	56,  // 48: kvraft.v1.UserDataCommand.delete_message:type_name -> kvraft.v1.DeleteMessageRequest
+	57,  // 49: kvraft.v1.UserDataCommand.mark_read:type_name -> kvraft.v1.MarkReadRequest
+	58,  // 50: kvraft.v1.UserDataCommand.set_push_token:type_name -> kvraft.v1.SetPushTokenRequest
+	59,  // 51: kvraft.v1.UserDataCommand.delete_push_token:type_name -> kvraft.v1.DeletePushTokenRequest
+	60,  // 52: kvraft.v1.UserDataCommand.lease_push_entries:type_name -> kvraft.v1.LeasePushEntriesRequest
+	61,  // 53: kvraft.v1.UserDataCommand.acknowledge_push_entries:type_name -> kvraft.v1.AcknowledgePushEntriesRequest
+	62,  // 54: kvraft.v1.UserDataCommand.update_conversation_settings:type_name -> kvraft.v1.UpdateConversationSettingsRequest
+	63,  // 55: kvraft.v1.UserDataCommand.clear_conversation:type_name -> kvraft.v1.ClearConversationRequest
+	64,  // 56: kvraft.v1.UserDataCommand.set_reaction:type_name -> kvraft.v1.SetReactionRequest
+	65,  // 57: kvraft.v1.UserDataCommand.import_history:type_name -> kvraft.v1.ImportHistoryRequest
+	66,  // 58: kvraft.v1.UserDataCommand.import_group:type_name -> kvraft.v1.ImportGroupRequest
+	67,  // 59: kvraft.v1.UserDataCommand.delete_media:type_name -> kvraft.v1.DeleteMediaRequest
+	68,  // 60: kvraft.v1.UserDataCommand.reserve_media:type_name -> kvraft.v1.ReserveMediaCommand
+	69,  // 61: kvraft.v1.UserDataCommand.update_upload:type_name -> kvraft.v1.UpdateUploadCommand
+	70,  // 62: kvraft.v1.UserDataCommand.bind_media_store:type_name -> kvraft.v1.BindMediaStoreCommand
+	71,  // 63: kvraft.v1.UserDataCommand.forget_media:type_name -> kvraft.v1.ForgetMediaCommand
+	72,  // 64: kvraft.v1.UserDataCommand.update_subscription:type_name -> kvraft.v1.UpdateSubscriptionCommand
+	73,  // 65: kvraft.v1.UserDataCommand.delete_subscription:type_name -> kvraft.v1.DeleteSubscriptionCommand
+	74,  // 66: kvraft.v1.UserDataCommand.lease_changes:type_name -> kvraft.v1.LeaseChangesCommand
+	75,  // 67: kvraft.v1.UserDataCommand.acknowledge_changes:type_name -> kvraft.v1.AcknowledgeChangesRequest
+	76,  // 68: kvraft.v1.ChangeContactsCommand.updates:type_name -> kvraft.v1.ContactUpdate
+	77,  // 69: kvraft.v1.ChangeContactsCommand.request_id:type_name -> kvraft.v1.RequestId
+	78,  // 70: kvraft.v1.UserDataResponse.register_device:type_name -> kvraft.v1.RegisterDeviceResponse
+	79,  // 71: kvraft.v1.UserDataResponse.remove_device:type_name -> kvraft.v1.RemoveDeviceResponse
+	80,  // 72: kvraft.v1.UserDataResponse.open_session:type_name -> kvraft.v1.OpenSessionResponse
+	81,  // 73: kvraft.v1.UserDataResponse.close_session:type_name -> kvraft.v1.CloseSessionResponse
+	82,  // 74: kvraft.v1.UserDataResponse.revoke_sessions:type_name -> kvraft.v1.RevokeSessionsResponse
+	83,  // 75: kvraft.v1.UserDataResponse.upload_prekeys:type_name -> kvraft.v1.UploadPrekeysResponse
+	84,  // 76: kvraft.v1.UserDataResponse.take_prekeys:type_name -> kvraft.v1.TakePrekeysResponse
+	10,  // 77: kvraft.v1.UserDataResponse.connect_device:type_name -> kvraft.v1.ConnectDeviceResult
+	12,  // 78: kvraft.v1.UserDataResponse.renew_gateway_lease:type_name -> kvraft.v1.RenewGatewayLeaseResponse
+	11,  // 79: kvraft.v1.UserDataResponse.set_reachability:type_name -> kvraft.v1.SetReachabilityResponse
+	85,  // 80: kvraft.v1.UserDataResponse.update_contact:type_name -> kvraft.v1.UpdateContactResponse
+	86,  // 81: kvraft.v1.UserDataResponse.batch_update_contacts:type_name -> kvraft.v1.BatchUpdateContactsResponse
+	87,  // 82: kvraft.v1.UserDataResponse.delete_contact:type_name -> kvraft.v1.DeleteContactResponse
+	88,  // 83: kvraft.v1.UserDataResponse.block_user:type_name -> kvraft.v1.BlockUserResponse
+	89,  // 84: kvraft.v1.UserDataResponse.unblock_user:type_name -> kvraft.v1.UnblockUserResponse
+	90,  // 85: kvraft.v1.UserDataResponse.change_contacts:type_name -> kvraft.v1.UploadContactsResponse
+	91,  // 86: kvraft.v1.UserDataResponse.create_group:type_name -> kvraft.v1.CreateGroupResponse
+	92,  // 87: kvraft.v1.UserDataResponse.update_group:type_name -> kvraft.v1.UpdateGroupResponse
+	93,  // 88: kvraft.v1.UserDataResponse.delete_group:type_name -> kvraft.v1.DeleteGroupResponse
+	94,  // 89: kvraft.v1.UserDataResponse.add_group_members:type_name -> kvraft.v1.AddGroupMembersResponse
+	95,  // 90: kvraft.v1.UserDataResponse.remove_group_members:type_name -> kvraft.v1.RemoveGroupMembersResponse
+	96,  // 91: kvraft.v1.UserDataResponse.set_group_member_role:type_name -> kvraft.v1.SetGroupMemberRoleResponse
+	97,  // 92: kvraft.v1.UserDataResponse.send_message:type_name -> kvraft.v1.SendMessageResponse
+	98,  // 93: kvraft.v1.UserDataResponse.acknowledge_messages:type_name -> kvraft.v1.AcknowledgeMessagesResponse
+	99,  // 94: kvraft.v1.UserDataResponse.purge_queue:type_name -> kvraft.v1.PurgeQueueResponse
+	100, // 95: kvraft.v1.UserDataResponse.redrive_dead_letters:type_name -> kvraft.v1.RedriveDeadLettersResponse
+	101, // 96: kvraft.v1.UserDataResponse.delete_dead_letters:type_name -> kvraft.v1.DeleteDeadLettersResponse
+	13,  // 97: kvraft.v1.UserDataResponse.fail_delivery:type_name -> kvraft.v1.FailDeliveryResponse
+	102, // 98: kvraft.v1.UserDataResponse.lease_messages:type_name -> kvraft.v1.LeaseMessagesResult
+	103, // 99: kvraft.v1.UserDataResponse.erase_user:type_name -> kvraft.v1.EraseUserResponse
+	14,  // 100: kvraft.v1.UserDataResponse.record_export:type_name -> kvraft.v1.RecordExportResponse
+	15,  // 101: kvraft.v1.UserDataResponse.record_operation:type_name -> kvraft.v1.RecordOperationResponse
+	104, // 102: kvraft.v1.UserDataResponse.suspend_user:type_name -> kvraft.v1.SuspendUserResponse
+	105, // 103: kvraft.v1.UserDataResponse.update_quotas:type_name -> kvraft.v1.UpdateQuotasResponse
+	106, // 104: kvraft.v1.UserDataResponse.update_lifetime_policy:type_name -> kvraft.v1.UpdateLifetimePolicyResponse
+	107, // 105: kvraft.v1.UserDataResponse.force_rewrite:type_name -> kvraft.v1.ForceRewriteResponse
+	108, // 106: kvraft.v1.UserDataResponse.update_role:type_name -> kvraft.v1.UpdateRoleResponse
+	109, // 107: kvraft.v1.UserDataResponse.delete_role:type_name -> kvraft.v1.DeleteRoleResponse
+	110, // 108: kvraft.v1.UserDataResponse.update_principal:type_name -> kvraft.v1.UpdatePrincipalResponse
+	111, // 109: kvraft.v1.UserDataResponse.delete_principal:type_name -> kvraft.v1.DeletePrincipalResponse
+	112, // 110: kvraft.v1.UserDataResponse.create_token:type_name -> kvraft.v1.CreateTokenResponse
+	113, // 111: kvraft.v1.UserDataResponse.delete_token:type_name -> kvraft.v1.DeleteTokenResponse
+	114, // 112: kvraft.v1.UserDataResponse.enable_auth:type_name -> kvraft.v1.EnableAuthResponse
+	115, // 113: kvraft.v1.UserDataResponse.disable_auth:type_name -> kvraft.v1.DisableAuthResponse
+	116, // 114: kvraft.v1.UserDataResponse.update_issuer:type_name -> kvraft.v1.UpdateIssuerResponse
+	117, // 115: kvraft.v1.UserDataResponse.delete_issuer:type_name -> kvraft.v1.DeleteIssuerResponse
+	118, // 116: kvraft.v1.UserDataResponse.update_user_settings:type_name -> kvraft.v1.UpdateUserSettingsResponse
+	119, // 117: kvraft.v1.UserDataResponse.edit_message:type_name -> kvraft.v1.EditMessageResponse
+	120, // 118: kvraft.v1.UserDataResponse.delete_message:type_name -> kvraft.v1.DeleteMessageResponse
+	121, // 119: kvraft.v1.UserDataResponse.mark_read:type_name -> kvraft.v1.MarkReadResponse
+	122, // 120: kvraft.v1.UserDataResponse.set_push_token:type_name -> kvraft.v1.SetPushTokenResponse
+	123, // 121: kvraft.v1.UserDataResponse.delete_push_token:type_name -> kvraft.v1.DeletePushTokenResponse
+	124, // 122: kvraft.v1.UserDataResponse.lease_push_entries:type_name -> kvraft.v1.LeasePushEntriesResponse
+	125, // 123: kvraft.v1.UserDataResponse.acknowledge_push_entries:type_name -> kvraft.v1.AcknowledgePushEntriesResponse
+	126, // 124: kvraft.v1.UserDataResponse.update_conversation_settings:type_name -> kvraft.v1.UpdateConversationSettingsResponse
+	127, // 125: kvraft.v1.UserDataResponse.clear_conversation:type_name -> kvraft.v1.ClearConversationResponse
+	128, // 126: kvraft.v1.UserDataResponse.set_reaction:type_name -> kvraft.v1.SetReactionResponse
+	129, // 127: kvraft.v1.UserDataResponse.import_history:type_name -> kvraft.v1.ImportHistoryResponse
+	130, // 128: kvraft.v1.UserDataResponse.import_group:type_name -> kvraft.v1.ImportGroupResponse
+	131, // 129: kvraft.v1.UserDataResponse.delete_media:type_name -> kvraft.v1.DeleteMediaResponse
+	132, // 130: kvraft.v1.UserDataResponse.reserve_media:type_name -> kvraft.v1.ReserveMediaResponse
+	133, // 131: kvraft.v1.UserDataResponse.update_upload:type_name -> kvraft.v1.UpdateUploadResponse
+	134, // 132: kvraft.v1.UserDataResponse.bind_media_store:type_name -> kvraft.v1.BindMediaStoreResponse
+	135, // 133: kvraft.v1.UserDataResponse.forget_media:type_name -> kvraft.v1.ForgetMediaResponse
+	136, // 134: kvraft.v1.UserDataResponse.update_subscription:type_name -> kvraft.v1.UpdateSubscriptionResult
+	137, // 135: kvraft.v1.UserDataResponse.delete_subscription:type_name -> kvraft.v1.DeleteSubscriptionResult
+	138, // 136: kvraft.v1.UserDataResponse.lease_changes:type_name -> kvraft.v1.LeaseChangesResult
+	139, // 137: kvraft.v1.UserDataResponse.acknowledge_changes:type_name -> kvraft.v1.AcknowledgeChangesResponse
+	140, // 138: kvraft.v1.ConnectDeviceResult.session:type_name -> kvraft.v1.Session
+	139, // [139:139] is the sub-list for method output_type
+	139, // [139:139] is the sub-list for method input_type
+	139, // [139:139] is the sub-list for extension type_name
+	139, // [139:139] is the sub-list for extension extendee
+	0,   // [0:139] is the sub-list for field type_name
 }
 
 func init() { file_kvraft_v1_user_data_proto_init() }
@@ -3861,6 +3902,7 @@ func file_kvraft_v1_user_data_proto_init() {
 		(*UserDataCommand_RedriveDeadLetters)(nil),
 		(*UserDataCommand_DeleteDeadLetters)(nil),
 		(*UserDataCommand_FailDelivery)(nil),
+		(*UserDataCommand_LeaseMessages)(nil),
 		(*UserDataCommand_EraseUser)(nil),
 		(*UserDataCommand_RecordExport)(nil),
 		(*UserDataCommand_RecordOperation)(nil),
@@ -3931,6 +3973,7 @@ func file_kvraft_v1_user_data_proto_init() {
 		(*UserDataResponse_RedriveDeadLetters)(nil),
 		(*UserDataResponse_DeleteDeadLetters)(nil),
 		(*UserDataResponse_FailDelivery)(nil),
+		(*UserDataResponse_LeaseMessages)(nil),
 		(*UserDataResponse_EraseUser)(nil),
 		(*UserDataResponse_RecordExport)(nil),
 		(*UserDataResponse_RecordOperation)(nil),

@@ -17,7 +17,7 @@ from kvraft.machine.users.core.row_kinds import USER, Kind, Pass
 from kvraft.machine.users.core.rows import choose_receipts, find_device, find_user, has_device, put_user
 from kvraft.machine.users.core.space import SessionEnd, UserSpace
 from kvraft.machine.users.push import push_tokens
-from kvraft.machine.users.queues import outcomes, queues
+from kvraft.machine.users.queues import outcomes, queue_quotas, queues
 from kvraft.storage.interfaces import StateReader
 from kvraft.v1 import session_pb2, user_data_pb2
 
@@ -182,6 +182,8 @@ def remove(space: UserSpace, request: session_pb2.RemoveDeviceRequest) -> Steps:
     user = found[0]
     if len(user.devices) == 1:
         return Failed(Reason.LAST_DEVICE)
+    if queue_quotas.has_large_backlog(queues.find(space.state, user_id, device_id)):
+        return Failed(Reason.BACKLOG_TOO_LARGE)
     is_logout = space.level >= features.REMOVAL_REVOKES and revocations.has_issuers(space.state)
     purged = yield from _remove(space, user_id, device, is_logout=is_logout)
     response = session_pb2.RemoveDeviceResponse(purged_messages=purged, device_set_revision=space.revision)

@@ -18,7 +18,7 @@ from kvraft.machine.users.auth import revocations
 from kvraft.machine.users.core import keys
 from kvraft.machine.users.core.rows import find_user
 from kvraft.machine.users.core.space import UserSpace
-from kvraft.machine.users.queues import outcomes, push_feed, queues
+from kvraft.machine.users.queues import outcomes, push_feed, queue_quotas, queues
 from kvraft.machine.users.queues.queue_rows import EntryRow
 from kvraft.v1 import session_pb2
 from kvraft.v1.message_pb2 import CONTENT_TYPE_EVENT, CONTENT_TYPE_RECEIPT
@@ -45,6 +45,8 @@ def choose(space: UserSpace, user_id: str) -> session_pb2.Device | None:
     candidates = []
     for position, device in enumerate(user.devices):
         if space.get(keys.session_key(user_id, device.device_id)) is not None:
+            continue
+        if queue_quotas.has_large_backlog(queues.find(space.state, user_id, device.device_id)):
             continue
         create_ms, seen_ms = device.create_time.ToMilliseconds(), device.last_seen_time.ToMilliseconds()
         used_ms, may_be_in_use = (seen_ms, False) if seen_ms else _unrecorded_use(space, user_id, device)

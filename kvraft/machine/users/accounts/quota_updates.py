@@ -39,6 +39,11 @@ def update(space: UserSpace, request: admin_pb2.UpdateQuotasRequest) -> admin_pb
             subject += f" absent_after={request.absent_after.ToJsonString()}"
         if period_ms := quotas.absent_after_ms(space.state):
             response.absent_after.FromMilliseconds(period_ms)
+    if space.level >= features.JOB_QUEUES:
+        if request.backlog_jobs:
+            space.write(keys.BACKLOG_JOBS, request.backlog_jobs.to_bytes(4))
+            subject += f" backlog_jobs={request.backlog_jobs}"
+        response.backlog_jobs = quotas.backlog_jobs(space.state)
     rbac.record_change(space, admin_pb2.AuditEntry.ACTION_UPDATE_QUOTAS, subject)
     return response
 

@@ -14,6 +14,7 @@
                                     t <hour> <digest 8>     how often a user took prekeys in this hour
     04 <S> 01 <user> 00 q <device> 00           a queue, followed by
                                     e <seq>                 its messages
+                                    h, i                    the leases of workers (`message_leases`)
                                     k <collapse key>        the message that has this key
                                     l <seq>                 its dead letters
                                     r, w                    the indexes of `locators`
@@ -44,6 +45,7 @@
     0c 00                                       whether auth is enabled
     0c 00 h                                     the default retention of history, and whether quotas evict
     0c 00 i                                     the pairs of issuers that have shared users
+    0c 00 j                                     the limit on the jobs in a queue
     0c 00 q                                     the cluster's quotas
     0c 00 s                                     the subscriptions of the change feed
     0c 01 <role>                                its grants
@@ -524,6 +526,7 @@ SUBSCRIPTIONS = _AUTH + b"s"
 ISSUER_PAIRS = _AUTH + b"i"
 EVICT_REACTIONS = _AUTH + b"e"
 ABSENT_AFTER = _AUTH + b"a"
+BACKLOG_JOBS = _AUTH + b"j"
 HISTORY_POLICY = _AUTH + b"h"
 ROLES = (_ROLE, prefix_end(_ROLE))
 PRINCIPALS = (_PRINCIPAL, prefix_end(_PRINCIPAL))

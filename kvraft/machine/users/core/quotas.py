@@ -11,7 +11,7 @@ import struct
 from functools import lru_cache
 from typing import NamedTuple
 
-from kvraft.api.limits import HISTORY_AGE_MS_DEFAULT, HISTORY_MESSAGES_DEFAULT
+from kvraft.api.limits import BACKLOG_JOBS_DEFAULT, HISTORY_AGE_MS_DEFAULT, HISTORY_MESSAGES_DEFAULT
 from kvraft.machine import features
 from kvraft.machine.keys import MIGRATED
 from kvraft.machine.users.core import keys
@@ -78,6 +78,12 @@ def evicts_reactions(state: StateReader, level: int) -> bool:
 def absent_after_ms(state: StateReader) -> int:
     """Returns the period of the policy for absent devices (`queues.absence`), or 0 if it is off."""
     return int.from_bytes(state.get(keys.ABSENT_AFTER) or b"")
+
+
+def backlog_jobs(state: StateReader) -> int:
+    """Returns the maximum number of jobs in a queue (`queues.queue_quotas`)."""
+    row = state.get(keys.BACKLOG_JOBS)
+    return BACKLOG_JOBS_DEFAULT if row is None else int.from_bytes(row)
 
 
 def of(state: StateReader) -> Quotas:

@@ -9,6 +9,7 @@ imports, imported_views          importing history; its effects on the participa
 imported_copies, import_plan     what each log has of an imported message; what a request must change
 import_updates, import_limits    the source's edits, deletions and reactions; the space that they need
 acknowledgements, read_markers   delivery and reading, and their receipts
+leasing                          handing a queue's messages to several workers
 clearing, cleared_rows           clearing a conversation for one user; what they have cleared
 disappearing                     disappear times
 """

@@ -10,7 +10,8 @@ from kvraft.machine.users.auth cimport revocations
 from kvraft.machine.users.core cimport effects, keys, placement
 from kvraft.machine.users.core.effects cimport Effect
 from kvraft.machine.users.core.space cimport UserSpace
-from kvraft.machine.users.queues cimport bodies, queues
+from kvraft.machine.users.queues cimport bodies, message_leases, queues
+from kvraft.machine.users.queues.message_leases cimport Lease
 from kvraft.machine.users.queues.open_queue cimport OpenQueue
 from kvraft.machine.users.queues.queue_rows cimport EntryRow
 
@@ -30,12 +31,14 @@ cdef class _Receipt:
 cdef class _Acknowledging:
     cdef OpenQueue _queue
     cdef UserSpace _space
-    cdef bint _is_pull
-    cdef int64_t _dead, _failures, count
+    cdef bint _is_changed, _is_pull
+    cdef int64_t _dead, count
+    cdef readonly list lost_seqs
     cdef readonly dict receipts
 
     @cython.locals(seq=int64_t, count_max=int64_t)
     cpdef bint through(self, int64_t through_seq) except -1
+    cpdef bint holds(self, lease_revision, seq) except -1
     cpdef UserDataResult finish(self)
     cpdef send_receipts(self, _Receipt receipt)
     @cython.locals(receipt=_Receipt)

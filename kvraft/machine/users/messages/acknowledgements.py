@@ -1,12 +1,17 @@
 """Acknowledgements delete messages from a device's queue; negative ones count failed deliveries.
 
-Only the device's current session may acknowledge: its epoch fences off earlier ones. A command applies
-acknowledgements, then failures, then receipts, which are ordinary messages and may go to the same queue.
+Only the device's current session may acknowledge: its epoch fences off earlier ones. A worker's lease does
+the same for each of its messages. A command applies acknowledgements, then failures, then receipts, which are
+ordinary messages and may go to the same queue.
 """
 
 from __future__ import annotations
 
+from collections.abc import Generator
+from itertools import islice
+
 from kvraft.api import binary
+from kvraft.api.limits import MESSAGE_LEASE_MS_DEFAULT
 from kvraft.api.protowire import Reader, Writer
 from kvraft.api.reasons import Reason
 from kvraft.machine import features, fields, plain, work
@@ -18,7 +23,8 @@ from kvraft.machine.users.core.effects import Effect
 from kvraft.machine.users.core.registry import Steps, command
 from kvraft.machine.users.core.rows import has_device
 from kvraft.machine.users.core.space import UserSpace
-from kvraft.machine.users.queues import absence, bodies, dead_letters, queues
+from kvraft.machine.users.queues import absence, bodies, dead_letters, message_leases, queue_quotas, queues
+from kvraft.machine.users.queues.message_leases import NO_WORKER, Lease
 from kvraft.machine.users.queues.open_queue import OpenQueue
 from kvraft.machine.users.queues.queue_rows import EntryRow
 from kvraft.v1 import message_pb2, session_pb2
@@ -38,7 +44,11 @@ _EPOCHS: dict[bytes, int] = {}
 def acknowledge(
     space: UserSpace, request: message_pb2.AcknowledgeMessagesRequest
 ) -> UserDataResult | Failed | Steps:
-    """Deletes the acknowledged messages, and counts failures of the first remaining one."""
+    """Deletes the acknowledged messages, and counts the failures of the rejected ones."""
+    if request.lease_revision and space.level >= features.JOB_QUEUES:
+        if not has_device(space.state, request.user_id, request.device_id):
+            return Failed(Reason.DEVICE_NOT_FOUND)
+        return under_lease(space, request, 0)
     # Slices, because iterating over a repeated field ends with a costly IndexError.
     acknowledgement = Acknowledgement(
         request.user_id, request.device_id, request.epoch, request.through_seq, request.seqs[:]
@@ -62,6 +72,8 @@ def apply(
         return Failed(Reason.SEQ_NOT_GIVEN, name=str(highest_seq))
     acknowledging = _Acknowledging(space, queue, not acknowledgement.epoch)
     count_max = min(row.live, max(through_seq - row.ack_floor, len(seqs)))
+    if count_max > _UNPAUSED_MAX and _removes_too_much(space, queue, through_seq):
+        return Failed(Reason.BACKLOG_TOO_LARGE)
     has_many_nacks = len(nacks) > _UNPAUSED_MAX  # each rewrites its message
     if has_many_nacks or count_max > min(_UNPAUSED_MAX, STEP_MESSAGES_MAX):
         work_ahead = queues.work_of(row) if has_many_nacks or count_max > STEP_MESSAGES_MAX else 0
@@ -99,6 +111,56 @@ def _in_steps(
         acknowledging.send_receipts(receipt)
         yield work.QUEUE_WORK  # also if it is not queued
     return response
+
+
+def under_lease(
+    space: UserSpace, request: message_pb2.AcknowledgeMessagesRequest, later_messages: int
+) -> Generator[int, None, message_pb2.AcknowledgeMessagesResponse]:
+    """Applies a worker's results to the messages that its lease still holds, in steps. The command goes on
+    to change up to `later_messages` others."""
+    seqs, nacks = request.seqs[:], request.nacks[:]
+    released, extended = request.release_seqs[:], request.extend_seqs[:]
+    yield work.ahead_for_queues(later_messages + len(seqs) + len(released) + len(extended)) + (
+        work.COMMAND_WORK_MAX if len(nacks) > _UNPAUSED_MAX else 0
+    )
+    acknowledging = _Acknowledging(space, OpenQueue(space, request.user_id, request.device_id), True)
+    revision, clock_ms = request.lease_revision, space.clock_ms
+    for seq in seqs:
+        if acknowledging.holds(revision, seq):
+            acknowledging.one(seq)
+        yield 0
+    for nack in nacks:
+        if acknowledging.holds(revision, nack.seq):
+            acknowledging.set_lease(nack.seq, Lease(clock_ms + nack.delay.ToMilliseconds(), NO_WORKER))
+            acknowledging.fail(nack)
+        yield 0
+    for seq in released:
+        if acknowledging.holds(revision, seq):
+            acknowledging.set_lease(seq, Lease(clock_ms, NO_WORKER))
+    until_ms = clock_ms + (request.lease_duration.ToMilliseconds() or MESSAGE_LEASE_MS_DEFAULT)
+    for seq in extended:
+        if acknowledging.holds(revision, seq):
+            acknowledging.set_lease(seq, Lease(until_ms, revision))
+    response = message_pb2.AcknowledgeMessagesResponse.FromString(acknowledging.finish().encoded())
+    response.lost_seqs.extend(acknowledging.lost_seqs)
+    for receipt in acknowledging.receipts.values():
+        acknowledging.send_receipts(receipt)
+        yield work.QUEUE_WORK
+    return response
+
+
+def _removes_too_much(space: UserSpace, queue: OpenQueue, through_seq: int) -> bool:
+    """Returns whether the messages up to a sequence number are more than a queue without jobs can hold."""
+    row = queue.row
+    if through_seq <= row.ack_floor or not queue_quotas.has_large_backlog(row):
+        return False
+    count = size_bytes = 0
+    rows = space.state.scan(*keys.entry_range(queue.key, row.ack_floor + 1, through_seq + 1))
+    for _, encoded in islice(rows, queues.MESSAGES_MAX + 1):
+        count, size_bytes = count + 1, size_bytes + len(encoded)
+        if size_bytes > queues.BYTES_MAX:
+            return True
+    return count > queues.MESSAGES_MAX
 
 
 def _refusal(space: UserSpace, user_id: str, device_id: str, epoch: int) -> Failed | None:
@@ -141,13 +203,16 @@ class _Receipt:
 class _Acknowledging:
     """The acknowledgements of one command."""
 
-    __slots__ = ("_dead", "_failures", "_is_pull", "_queue", "_space", "count", "receipts")
+    __slots__ = ("_dead", "_is_changed", "_is_pull", "_queue", "_space", "count", "lost_seqs", "receipts")
 
     def __init__(self, space: UserSpace, queue: OpenQueue, is_pull: bool) -> None:
         self._space = space
         self._queue = queue
         self._is_pull = is_pull
-        self.count = self._failures = self._dead = 0
+        self.count = self._dead = 0
+        self._is_changed = False
+        """Whether a failure was counted, or a lease was changed."""
+        self.lost_seqs: list[int] = []
         self.receipts: dict[tuple[str, bool], _Receipt] = {}
         """By sender and `_Receipt.is_first`."""
 
@@ -174,17 +239,30 @@ class _Acknowledging:
         # A failure of the first remaining message always counts, so that must be known first.
         queue.settle()
         if dead_letters.is_first(queue, nack.seq):
-            self._failures += 1
+            self._is_changed = True
             self._dead += dead_letters.count_failure(space, queue, nack.reason)
         elif dead_letters.counts_later(space, queue, nack):
-            self._failures += 1
+            self._is_changed = True
             self._dead += dead_letters.count_later_failure(space, queue, nack.seq, nack.reason)
+
+    def holds(self, lease_revision: int, seq: int) -> bool:
+        """Returns whether a lease is the latest of a queued message. Adds any other to `lost_seqs`."""
+        lease = message_leases.find(self._space.state, self._queue.key, seq)
+        if lease is not None and lease.revision == lease_revision:
+            return True
+        self.lost_seqs.append(seq)
+        return False
+
+    def set_lease(self, seq: int, lease: Lease) -> None:
+        """Replaces the lease of a queued message."""
+        message_leases.put(self._space, self._queue.key, self._queue.row, seq, lease)
+        self._is_changed = True
 
     def finish(self) -> UserDataResult:
         """Writes the queue."""
         queue = self._queue
         queue.settle()
-        if self.count or self._failures:
+        if self.count or self._is_changed:
             if self._is_pull:
                 queue.note_pull()
             queue.close()

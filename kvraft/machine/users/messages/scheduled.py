@@ -11,12 +11,12 @@ from kvraft.machine.users.queues import queue_removals, queues
 from kvraft.machine.users.queues.queue_rows import EntryRow
 
 
-def is_cancelled(space: UserSpace, user_id: str, entry: EntryRow) -> bool:
+def is_cancelled(space: UserSpace, device: tuple[str, str], entry: EntryRow) -> bool:
     """Returns whether the user blocks the sender or has left the group, or the sender has been erased or has
     just left."""
     if space.level < features.MESSAGE_LIFETIME:
         return False
-    state, message = space.state, queues.shared_message(space, entry)
+    user_id, state, message = device[0], space.state, queues.shared_message(space, entry)
     if revocations.is_erased_since(state, message.sender_id, entry.accept_ms, entry.revision):
         return True
     if policy.is_legacy(space):
@@ -25,4 +25,4 @@ def is_cancelled(space: UserSpace, user_id: str, entry: EntryRow) -> bool:
         joined = state.get(keys.user_group_key(user_id, message.group_id))
         if joined is None or int.from_bytes(joined) > entry.revision:
             return True
-    return queue_removals.is_cancelled(space, user_id, entry) or blocks.rejects(state, user_id, message)
+    return queue_removals.is_cancelled(space, device, entry) or blocks.rejects(state, user_id, message)

@@ -18,6 +18,7 @@ cpdef send_plain(UserSpace space, Outgoing message)
 cdef _send_to_user(UserSpace space, Outgoing message, SendRecord record, Times times, collapse_key, payloads)
 @cython.locals(queue=OpenQueue, accepting=list, needing=list, full=list, result=SendResult)
 cdef SendResult _queue(UserSpace space, Outgoing message, Recipient to, Times times, collapse_key)
+cdef bint _is_job(UserSpace space, Outgoing message) except -1
 cdef _history_refusal(UserSpace space, Outgoing message)
 cdef Times _limited_to_retention(UserSpace space, Outgoing message, Times times)
 cdef _prepare_for_sender(UserSpace space, Outgoing message)

@@ -14,6 +14,7 @@ from kvraft.api import media_uris
 from kvraft.api.limits import AHEAD_MS_MAX
 from kvraft.api.reasons import Reason
 from kvraft.machine import features, work
+from kvraft.machine.caller import END_USER
 from kvraft.machine.plain import DEFAULT_TIMES, KEPT_COPY, Order, Outgoing, Recipient, Times, outgoing
 from kvraft.machine.results import Failed
 from kvraft.machine.send_result import SendResult, accepted
@@ -242,9 +243,11 @@ def _queue(
     size_bytes = queues.size_of(message)
     accepting: list[OpenQueue] = []
     full: list[OpenQueue] = []
+    is_job = _is_job(space, message)
     for device_id in to.device_ids:
         queue = OpenQueue(space, to.user_id, device_id)
-        (accepting if queue.admits(message, size_bytes) else full).append(queue)
+        has_room = queue.admits_job(size_bytes) if is_job else queue.admits(message, size_bytes)
+        (accepting if has_room else full).append(queue)
     if full and not accepting and not _needs_no_queue(space, message):
         return None
     # After the check for room, so that QUEUE_FULL does not reveal a block.
@@ -268,6 +271,13 @@ def _queue(
         queue.drop(message, space.revision, space.clock_ms, message.keep_history)
         result.add_device(queue.device_id, None)
     return result
+
+
+def _is_job(space: UserSpace, message: Outgoing) -> bool:
+    """Returns whether a direct message is a job (`queue_quotas`)."""
+    if message.sender_device_id or message.keep_history or space.level < features.JOB_QUEUES:
+        return False
+    return not space.space.caller.name.startswith(END_USER)
 
 
 def _blocked(space: UserSpace, message: Outgoing, to: Recipient, full: list[OpenQueue]) -> SendResult:

@@ -5,7 +5,8 @@ device that crashes fails all its in-flight messages, and the one that caused th
 first. The queue's row has the first message's count, and a later message keeps one in its own row.
 
 A dead letter counts toward the queue's limits and its sender's quota. Under the standard policy, it expires
-when the message would have, and a redrive does not extend that time.
+when the message would have, and a redrive does not extend that time. Several commands read all dead letters,
+so jobs make no more of them than other messages can: beyond that, a failed message stays queued.
 """
 
 from __future__ import annotations
@@ -13,7 +14,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator
 from itertools import islice
 
-from kvraft.api.limits import DAY_MS
+from kvraft.api.limits import DAY_MS, QUEUE_BYTES_MAX, QUEUE_MESSAGES_MAX
 from kvraft.api.reasons import Reason
 from kvraft.machine import features
 from kvraft.machine.results import Failed
@@ -21,7 +22,7 @@ from kvraft.machine.users.core import keys, policy
 from kvraft.machine.users.core.registry import Steps, command
 from kvraft.machine.users.core.rows import has_device
 from kvraft.machine.users.core.space import UserSpace
-from kvraft.machine.users.queues import collapse_keys, missed, outcomes, queue_quotas, queues
+from kvraft.machine.users.queues import collapse_keys, missed, outcomes, queues
 from kvraft.machine.users.queues.open_queue import OpenQueue, set_expiry
 from kvraft.machine.users.queues.queue_rows import EntryRow
 from kvraft.v1 import message_pb2, user_data_pb2
@@ -46,8 +47,8 @@ def count_failure(space: UserSpace, queue: OpenQueue, reason: str) -> bool:
     seq = row.ack_floor + 1
     if row.suspect_seq != seq:
         row.suspect_seq, row.attempts = seq, 0
-    row.attempts += 1
-    if row.attempts < ATTEMPTS_MAX:
+    row.attempts = min(row.attempts + 1, ATTEMPTS_MAX)
+    if row.attempts < ATTEMPTS_MAX or _is_full(queue):
         return False
     _dead_letter(space, queue, seq, reason, row.attempts)
     return True
@@ -65,12 +66,26 @@ def count_later_failure(space: UserSpace, queue: OpenQueue, seq: int, reason: st
     encoded = space.get(row_key)
     assert encoded is not None
     entry = EntryRow.decode(encoded)
-    entry.failures += 1
-    if entry.failures < ATTEMPTS_MAX:
+    entry.failures = min(entry.failures + 1, ATTEMPTS_MAX)
+    if entry.failures < ATTEMPTS_MAX or _is_full(queue):
         space.put(row_key, entry.encode(), encoded)
         return False
     _dead_letter(space, queue, seq, reason, entry.failures)
     return True
+
+
+def count_any_failure(space: UserSpace, queue: OpenQueue, seq: int, reason: str) -> bool:
+    """Like `count_failure`, for any queued message."""
+    queue.settle()
+    if is_first(queue, seq):
+        return count_failure(space, queue, reason)
+    return count_later_failure(space, queue, seq, reason)
+
+
+def _is_full(queue: OpenQueue) -> bool:
+    """Returns whether a queue with jobs has no room for another dead letter."""
+    row = queue.row
+    return row.jobs > 0 and (row.dead_letters >= QUEUE_MESSAGES_MAX or row.dead_bytes >= QUEUE_BYTES_MAX)
 
 
 @command("fail_delivery")
@@ -114,7 +129,7 @@ def _count_all(space: UserSpace, queue: OpenQueue) -> None:
     for _, encoded in queues.rows_in_steps(space.state, *keys.dead_letter_range(queue.key)):
         entry = EntryRow.decode(encoded)
         queue.row.dead_bytes += entry.size_bytes
-        queue_quotas.add(space, queue.key, entry.sources, 1, entry.size_bytes)
+        queue.count_usage(entry.sources, 1, entry.size_bytes)
 
 
 @command("redrive_dead_letters")

@@ -5,7 +5,7 @@ from kvraft.api cimport binary
 from kvraft.machine.plain cimport Outgoing, Times
 from kvraft.machine.users.core cimport keys
 from kvraft.machine.users.core.space cimport UserSpace
-from kvraft.machine.users.queues cimport bodies, collapse_keys, queue_quotas, queues
+from kvraft.machine.users.queues cimport bodies, collapse_keys, message_leases, queue_quotas, queues
 from kvraft.machine.users.queues.queue_rows cimport EntryRow, QueueRow, decode_entry, decode_queue, failures_of, used_bytes, used_messages, with_locator, with_sources
 
 cdef int64_t _DEFAULT_TTL_MS
@@ -26,6 +26,9 @@ cdef class OpenQueue:
 
     cpdef bint has_room(self, int64_t size_bytes) except -1
     cpdef bint admits(self, Outgoing message, int64_t size_bytes) except -1
+    cpdef bint admits_job(self, int64_t size_bytes) except -1
+    cdef bint _is_short(self) except -1
+    cpdef count_usage(self, bytes sources, int64_t messages, int64_t size_bytes)
     cdef bytes _count(self, EntryRow entry, bytes encoded)
     cdef bytes _locate(self, EntryRow entry, bytes encoded)
     cpdef int64_t append(self, EntryRow entry, bytes encoded) except -1

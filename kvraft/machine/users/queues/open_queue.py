@@ -8,7 +8,7 @@ number is accounted for. A queue must not be open twice at the same time.
 from __future__ import annotations
 
 from kvraft.api import binary
-from kvraft.api.limits import QUEUE_UNCOUNTED_BYTES_MAX, QUEUE_UNCOUNTED_MESSAGES_MAX
+from kvraft.api.limits import BACKLOG_BYTES_MAX, QUEUE_UNCOUNTED_BYTES_MAX, QUEUE_UNCOUNTED_MESSAGES_MAX
 from kvraft.machine import features, plain
 from kvraft.machine.plain import DEFAULT_TIMES, Outgoing, Times
 from kvraft.machine.users.core import keys, quotas
@@ -19,6 +19,7 @@ from kvraft.machine.users.queues import (
     collapse_keys,
     due_index,
     locators,
+    message_leases,
     missed,
     outcomes,
     push_feed,
@@ -100,8 +101,7 @@ class OpenQueue:
         row = self.row
         if not self.has_room(size_bytes):
             return False
-        # A short queue skips the quotas, because counting costs a row for each message.
-        if used_messages(row) < QUEUE_UNCOUNTED_MESSAGES_MAX and used_bytes(row) < QUEUE_UNCOUNTED_BYTES_MAX:
+        if self._is_short():
             return True
         state = self._space.state
         if percent := quotas.of(state).queue_share_percent:
@@ -111,12 +111,38 @@ class OpenQueue:
             self._sources = sources
         return True
 
+    def admits_job(self, size_bytes: int) -> bool:
+        """Like `admits`, for a job (`queue_quotas`)."""
+        if not self.row.jobs and self._is_short():
+            return self.has_room(size_bytes)
+        if not queue_quotas.has_room_for_job(self._space.state, self.row, size_bytes):
+            return False
+        self._sources = queue_quotas.JOBS
+        return True
+
+    def _is_short(self) -> bool:
+        """Returns whether the queue skips the quotas, because counting costs a row for each message."""
+        row = self.row
+        return (
+            used_messages(row) < QUEUE_UNCOUNTED_MESSAGES_MAX and used_bytes(row) < QUEUE_UNCOUNTED_BYTES_MAX
+        )
+
+    def count_usage(self, sources: bytes, messages: int, size_bytes: int) -> None:
+        """Changes how much of the queue these sources use."""
+        if sources == queue_quotas.JOBS:
+            self.row.jobs += messages
+            self.row.job_bytes += size_bytes
+        else:
+            queue_quotas.add(self._space, self.key, sources, messages, size_bytes)
+
     def may_grow(self, entry: EntryRow, growth: int) -> bool:
         """Returns whether the queue's limits and quotas allow a queued or scheduled entry to grow."""
         row, state = self.row, self._space.state
         percent = quotas.of(state).queue_share_percent or 100
         if growth <= 0:
             return True
+        if entry.sources == queue_quotas.JOBS:
+            return row.job_bytes + growth <= BACKLOG_BYTES_MAX
         if used_bytes(row) + growth > queues.BYTES_MAX:
             return False
         return queue_quotas.have_room(state, self.key, row, entry.sources, percent, (0, growth))
@@ -127,7 +153,7 @@ class OpenQueue:
             self.row.scheduled_bytes += growth
         else:
             self.row.live_bytes += growth
-        queue_quotas.add(self._space, self.key, entry.sources, 0, growth)
+        self.count_usage(entry.sources, 0, growth)
 
     def count_dead(self, entry: EntryRow, messages: int, size_bytes: int) -> None:
         """Counts a change in the number or size of the dead letters, whose rows the caller writes."""
@@ -135,7 +161,7 @@ class OpenQueue:
         row.dead_letters += messages
         if row.dead_bytes:
             row.dead_bytes += size_bytes
-            queue_quotas.add(self._space, self.key, entry.sources, messages, size_bytes)
+            self.count_usage(entry.sources, messages, size_bytes)
 
     # --- adding messages --------------------------------------------------------------------------
 
@@ -174,7 +200,7 @@ class OpenQueue:
     def _count(self, entry: EntryRow, encoded: bytes) -> bytes:
         """Counts an entry against its quotas, and returns its row. Other queues may get the same entry."""
         sources, self._sources = self._sources, b""
-        queue_quotas.add(self._space, self.key, sources or entry.sources, 1, entry.size_bytes)
+        self.count_usage(sources or entry.sources, 1, entry.size_bytes)
         return with_sources(encoded, sources) if sources else encoded
 
     def drop(self, message: Outgoing, revision: int, accept_ms: int, is_recoverable: bool) -> None:
@@ -229,7 +255,7 @@ class OpenQueue:
             entry.locator = 0
         self.row.scheduled -= 1
         self.row.scheduled_bytes -= entry.size_bytes
-        queue_quotas.add(self._space, self.key, entry.sources, -1, -entry.size_bytes)
+        self.count_usage(entry.sources, -1, -entry.size_bytes)
         return entry
 
     def _collapse(self, entry: EntryRow, seq: int) -> None:
@@ -340,7 +366,9 @@ class OpenQueue:
         if entry.locator and entry.locator != entry.revision:
             space.delete(locators.late_key(self.key, entry.revision, seq), keys.NO_ROW)
         if entry.sources:
-            queue_quotas.add(space, self.key, entry.sources, -1, -entry.size_bytes)
+            self.count_usage(entry.sources, -1, -entry.size_bytes)
+        if seq <= row.leased_seq:
+            message_leases.delete(space, self.key, seq)
         row.live -= 1
         row.live_bytes -= entry.size_bytes
         if seq == row.ack_floor + 1:

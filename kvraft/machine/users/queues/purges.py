@@ -11,7 +11,7 @@ from kvraft.machine.users.core import keys
 from kvraft.machine.users.core.registry import Steps, command
 from kvraft.machine.users.core.rows import devices_of, has_device
 from kvraft.machine.users.core.space import UserSpace
-from kvraft.machine.users.queues import dead_letters, locators, outcomes, queues
+from kvraft.machine.users.queues import dead_letters, locators, outcomes, queue_quotas, queue_removals, queues
 from kvraft.machine.users.queues.open_queue import OpenQueue
 from kvraft.machine.users.queues.queue_removals import Removal
 from kvraft.storage.interfaces import StateReader
@@ -27,6 +27,9 @@ def purge(space: UserSpace, request: message_pb2.PurgeQueueRequest) -> Steps:
     row = queue.row
     purged, unscheduled = row.live, row.scheduled
     yield queues.work_of(row)
+    if queue_quotas.has_large_backlog(row):
+        yield from _purge_in_background(space, queue)
+        return message_pb2.PurgeQueueResponse(purged=purged, unscheduled=unscheduled)
     seq = row.ack_floor + 1
     while (found := queues.first_from(space.state, queue.key, seq, row.next_seq)) is not None:
         queue.discard(queue.take(*found), outcomes.PURGED)
@@ -43,6 +46,20 @@ def purge(space: UserSpace, request: message_pb2.PurgeQueueRequest) -> Steps:
         queue.set_deadline(dead_letters.expire(space, queue))
         queue.close()
     return message_pb2.PurgeQueueResponse(purged=purged, unscheduled=unscheduled)
+
+
+def _purge_in_background(space: UserSpace, queue: OpenQueue) -> Iterator[int]:
+    """Hides the queued messages from workers and pulls, and begins their removal."""
+    row, cause = queue.row, QueueRemovalRow(purging={"device_id": queue.device_id})
+    row.purged_seq = row.leased_seq = row.next_seq - 1
+    queue.close()
+    removal = Removal(space, queue.user_id, cause)
+    ranges = [keys.entry_range(queue.key, row.ack_floor + 1, row.next_seq), keys.scheduled_range(queue.key)]
+    yield from removal.visit(queue.device_id, ranges)
+    removal.close(space.revision)
+
+
+queue_removals.declare("purging", lambda _space, _cause, entry, _message: entry.revision, outcomes.PURGED)
 
 
 def cancellation_work(state: StateReader, user_id: str) -> int:

@@ -20,12 +20,30 @@ from kvraft.machine.users.core.invariants import (
     queue_subject,
     read_row,
 )
-from kvraft.machine.users.queues import bodies, due_index, locators, push_feed, queue_quotas, queues
+from kvraft.machine.users.queues import (
+    bodies,
+    due_index,
+    locators,
+    message_leases,
+    push_feed,
+    queue_quotas,
+    queues,
+)
 from kvraft.machine.users.queues.queue_rows import EntryRow, QueueRow
 from kvraft.v1 import message_pb2
 
 _U64 = struct.Struct(">Q")
-_COUNTERS = ("live", "live_bytes", "scheduled", "scheduled_bytes", "dead_letters", "dead_bytes", "indexed")
+_COUNTERS = (
+    "live",
+    "live_bytes",
+    "scheduled",
+    "scheduled_bytes",
+    "dead_letters",
+    "dead_bytes",
+    "indexed",
+    "jobs",
+    "job_bytes",
+)
 
 
 class QueueCheck:
@@ -53,6 +71,10 @@ class QueueCheck:
                 pass  # read by the constructor
             case b"e":
                 self._entry(_U64.unpack(name)[0], EntryRow.decode(row))
+            case message_leases.LEASES:
+                self._lease(_U64.unpack(name)[0])
+            case message_leases.INDEX:
+                self._counts["indexed leases"] += 1
             case b"k":
                 self._index_row("collapse key", _U64.unpack(row)[0])
             case b"l":
@@ -87,6 +109,7 @@ class QueueCheck:
         for what in _COUNTERS:
             self._report.compare(self._subject, what, getattr(row, what), self._counts[what])
         self._report.compare(self._subject, "index rows", self._counts["index rows"], self._counts["located"])
+        self._report.compare(self._subject, "leases", self._counts["indexed leases"], self._counts["leases"])
         for (source, what), difference in self._usage.items():
             if difference:
                 self._counter(f"the share of source {source.hex()} is off by {difference} {what}")
@@ -130,6 +153,17 @@ class QueueCheck:
         if entry.locator and entry.locator != entry.revision:
             self._located(locators.late_key(self._key, entry.revision, seq))
 
+    def _lease(self, seq: int) -> None:
+        """Checks that a lease has its message, and that the next worker will find it when it ends."""
+        self._counts["leases"] += 1
+        self._index_row("lease", seq)
+        state, queue = self._report.state, self._queue
+        lease = message_leases.find(state, self._key, seq)
+        if lease is None or state.get(message_leases.index_key(self._key, lease.until_ms, seq)) is None:
+            self._misplaced(f"the lease of message {seq} is missing from the lease index")
+        elif queue is not None and not (seq <= queue.leased_seq and 0 < queue.lease_due_ms <= lease.until_ms):
+            self._misplaced(f"the queue does not record the lease of message {seq}")
+
     def _dead_letter(self, entry: EntryRow) -> None:
         self._counts["dead_letters"] += 1
         if self._queue is not None and self._queue.dead_bytes:
@@ -144,6 +178,9 @@ class QueueCheck:
             self._misplaced(f"the index row {index_key[len(self._key) :].hex()} is missing")
 
     def _count_usage(self, entry: EntryRow) -> None:
+        if entry.sources == queue_quotas.JOBS:
+            self._counts.update(jobs=1, job_bytes=entry.size_bytes)
+            return
         for source in queue_quotas.split(entry.sources):
             self._usage.update({(source, "messages"): 1, (source, "bytes"): entry.size_bytes})
 

@@ -22,5 +22,6 @@ cdef bytes _source(dict cache, str kind, str name)
 cpdef Usage decode(bytes row)
 @cython.locals(more_messages=int64_t, more_bytes=int64_t, free_messages=int64_t, free_bytes=int64_t, whole=int64_t)
 cpdef bint have_room(state, bytes queue_key, QueueRow queue, bytes sources, int64_t percent, tuple growth) except -1
+cpdef bint has_room_for_job(state, QueueRow queue, int64_t size_bytes) except -1
 cpdef add(UserSpace space, bytes queue_key, bytes sources, int64_t messages, int64_t size_bytes)
 cdef bytes _usage_key(bytes queue_key, bytes sources, Py_ssize_t position)

@@ -7,6 +7,9 @@ Its sender gets only half a quota, which leaves the rest of the group's to the o
 
 Counting costs a row per message, so it begins only once a queue has a backlog. Each counted entry names its
 sources, and each source has a row with its number of messages and bytes.
+
+A *job* is a direct message that a service sends without a sender's device and without history. Jobs share
+the source `JOBS`, which the queue's row counts. It has its own limit, and takes no room from other sources.
 """
 
 from __future__ import annotations
@@ -18,12 +21,14 @@ from hashlib import blake2b
 
 from kvraft.api import binary
 from kvraft.api.binary import Layout
-from kvraft.machine.users.core import keys
+from kvraft.api.limits import BACKLOG_BYTES_MAX, QUEUE_UNCOUNTED_MESSAGES_MAX
+from kvraft.machine.users.core import keys, quotas
 from kvraft.machine.users.core.space import UserSpace
 from kvraft.machine.users.queues import queues
 from kvraft.machine.users.queues.queue_rows import QueueRow, used_bytes, used_messages
 from kvraft.storage.interfaces import StateReader
 
+JOBS = b"\xff" * 8
 _SOURCE_BYTES = 8
 _SENDERS: dict[str, bytes] = {}
 _GROUPS: dict[str, bytes] = {}
@@ -93,8 +98,20 @@ def have_room(  # noqa: PLR0917
     return True
 
 
+def has_room_for_job(state: StateReader, queue: QueueRow, size_bytes: int) -> bool:
+    """Returns whether another job fits. Those that were sent to a short queue are not marked as jobs, so that
+    many of the other messages count too."""
+    count = queue.jobs + min(used_messages(queue), QUEUE_UNCOUNTED_MESSAGES_MAX)
+    return count < quotas.backlog_jobs(state) and queue.job_bytes + size_bytes <= BACKLOG_BYTES_MAX
+
+
+def has_large_backlog(queue: QueueRow) -> bool:
+    """Returns whether a queue has more jobs than one command may remove."""
+    return queue.jobs > queues.MESSAGES_MAX or queue.job_bytes > queues.BYTES_MAX
+
+
 def add(space: UserSpace, queue_key: bytes, sources: bytes, messages: int, size_bytes: int) -> None:
-    """Changes the usage of each source. A row is deleted with its last message."""
+    """Changes the usage of each source, which must not be `JOBS`. A row is deleted with its last message."""
     for position in range(len(sources) // _SOURCE_BYTES):
         row_key = _usage_key(queue_key, sources, position)
         previous = space.get(row_key)

@@ -93,11 +93,16 @@ def _match(space: UserSpace, row: QueueRemovalRow, entry: EntryRow) -> tuple[int
     return match(space, getattr(row, cause), entry, queues.shared_message(space, entry)), outcome
 
 
-def is_cancelled(space: UserSpace, user_id: str, entry: EntryRow) -> bool:
-    """Returns whether a removal in progress cancels a scheduled message."""
+def is_cancelled(space: UserSpace, device: tuple[str, str], entry: EntryRow) -> bool:
+    """Returns whether a removal in progress cancels a device's scheduled message."""
+    user_id, device_id = device
     found = space.state.scan(*keys.of_user_range(user_id, TAG)) if space.level >= features.BUDGETS else ()
     rows = (QueueRemovalRow.FromString(row) for _, row in found)
-    return any(not row.HasField("clearing") and _match(space, row, entry)[0] for row in rows)
+    return any(_covers_scheduled(row, device_id) and _match(space, row, entry)[0] for row in rows)
+
+
+def _covers_scheduled(row: QueueRemovalRow, device_id: str) -> bool:
+    return row.purging.device_id == device_id if row.HasField("purging") else not row.HasField("clearing")
 
 
 def _continue(space: UserSpace, row_key: bytes) -> None:

@@ -14,6 +14,7 @@ cdef class QueueRow:
     cdef public int64_t expired, collapsed, dead, purged, scheduled, scheduled_bytes, dead_letters
     cdef public int64_t suspect_seq, attempts, skipped, skipped_after_seq, skipped_through_seq, push, dropped
     cdef public int64_t indexed, absent_seq, return_ms, pull_ms, dead_bytes, dead_scan_ms
+    cdef public int64_t jobs, job_bytes, leased_seq, lease_due_ms, purged_seq
 
     cpdef bytes encode(self)
 

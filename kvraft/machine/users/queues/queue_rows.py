@@ -59,6 +59,15 @@ class QueueRow:
     limit or quota."""
     dead_scan_ms: int = 0
     """With many dead letters, the time before which they are not searched for expired ones."""
+    jobs: int = 0
+    job_bytes: int = 0
+    """The queued, scheduled and dead messages that count as jobs (`queue_quotas`), and their size."""
+    leased_seq: int = 0
+    """No later message has been leased (`message_leases`)."""
+    lease_due_ms: int = 0
+    """No lease or retry delay ends before this time; 0 if there is none."""
+    purged_seq: int = 0
+    """The messages up to this sequence number are purged, but a timer may still be removing them."""
 
     def skip_through(self, seq: int) -> None:
         """Makes the next sequence number greater than `seq`."""
@@ -84,7 +93,7 @@ class QueueRow:
         return _QUEUE.encode(self)
 
 
-_QUEUE = Layout(QueueRow, "<QQIIQQQQQQQIIIQIQQQQQIQQQIQ", True)
+_QUEUE = Layout(QueueRow, "<QQIIQQQQQQQIIIQIQQQQQIQQQIQIIQQQ", True)
 """The fields that are usually 0 come last, because trailing zeros are omitted."""
 
 
@@ -95,13 +104,13 @@ def decode_queue(row: bytes) -> QueueRow:
 
 
 def used_messages(row: QueueRow) -> int:
-    """Returns the number of messages that count toward a queue's limit."""
-    return row.live + row.scheduled + (row.dead_letters if row.dead_bytes else 0)
+    """Returns the number of messages that count toward a queue's limit. Jobs have their own."""
+    return row.live + row.scheduled + (row.dead_letters if row.dead_bytes else 0) - row.jobs
 
 
 def used_bytes(row: QueueRow) -> int:
     """Returns the size of the messages that count toward a queue's limit."""
-    return row.live_bytes + row.scheduled_bytes + row.dead_bytes
+    return row.live_bytes + row.scheduled_bytes + row.dead_bytes - row.job_bytes
 
 
 @dataclass

@@ -38,7 +38,16 @@ _ENTRY_WORK = 5 * ROW_WORK
 """The cost of removing a message with its index rows, body and reference count."""
 _BATCH_ROWS = 256
 """Rows held in memory while a queue is removed."""
-_UNEXPORTED = ("push", "dead_bytes", "dead_scan_ms")
+_UNEXPORTED = (
+    "push",
+    "dead_bytes",
+    "dead_scan_ms",
+    "jobs",
+    "job_bytes",
+    "leased_seq",
+    "lease_due_ms",
+    "purged_seq",
+)
 
 
 class QueuedMessage(NamedTuple):
@@ -93,7 +102,7 @@ def live_after(
     change meanwhile; messages appended after the first step are not included."""
     row = find(state, user_id, device_id)
     queue = keys.queue_key(user_id, device_id)
-    seq = max(after_seq, row.ack_floor) + 1
+    seq = max(after_seq, row.ack_floor, row.purged_seq) + 1
     while (found := first_from(state, queue, seq, row.next_seq)) is not None:
         seq = found[0] + 1
         if seq > row.next_seq:

@@ -2,7 +2,13 @@
 
 from __future__ import annotations
 
-from kvraft.api.limits import ABSENT_AFTER_MS_MAX, HISTORY_QUOTA_BYTES_MIN, NUMBER_MAX
+from kvraft.api.limits import (
+    ABSENT_AFTER_MS_MAX,
+    BACKLOG_JOBS_MAX,
+    BACKLOG_JOBS_MIN,
+    HISTORY_QUOTA_BYTES_MIN,
+    NUMBER_MAX,
+)
 from kvraft.internal.v1 import command_pb2
 from kvraft.machine import features
 from kvraft.machine.users.accounts import quota_updates
@@ -60,6 +66,11 @@ def check_update_quotas(request: admin_pb2.UpdateQuotasRequest) -> None:
     if request.HasField("evict_history") or request.HasField("history_retention"):
         feature_level.require(features.LASTING_HISTORY, "`evict_history` or `history_retention`")
         check_retention("history_retention", request.history_retention)
+    if request.backlog_jobs:
+        feature_level.require(features.JOB_QUEUES, "`backlog_jobs`")
+        if not BACKLOG_JOBS_MIN <= request.backlog_jobs <= BACKLOG_JOBS_MAX:
+            allowed = f"{BACKLOG_JOBS_MIN:,} to {BACKLOG_JOBS_MAX:,} are allowed"
+            raise invalid("backlog_jobs", f"is {request.backlog_jobs:,}; {allowed}")
     if request.absent_after.ListFields():
         check_duration("absent_after", request.absent_after, 1, ABSENT_AFTER_MS_MAX // 1_000)
     check_most("quotas.queue_share_percent", request.quotas.queue_share_percent, 100)

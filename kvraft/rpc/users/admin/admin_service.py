@@ -15,7 +15,7 @@ from datetime import UTC, datetime
 from functools import partial
 
 from kvraft.internal.v1 import command_pb2
-from kvraft.machine import shards
+from kvraft.machine import features, shards
 from kvraft.machine.cells import erasure_notices
 from kvraft.machine.users.accounts import quota_updates
 from kvraft.machine.users.auth import audit, revocations
@@ -246,6 +246,8 @@ class AdminServicer(UserService):
             header=self._header(), quotas=quotas.in_effect(state, level), defaults=quotas.DEFAULTS
         )
         quota_updates.describe_history_policy(state, level, response)
+        if self._node.feature_level >= features.JOB_QUEUES:
+            response.backlog_jobs = quotas.backlog_jobs(state)
         if period_ms := quotas.absent_after_ms(state):
             response.absent_after.FromMilliseconds(period_ms)
         return response

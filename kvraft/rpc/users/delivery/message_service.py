@@ -30,6 +30,7 @@ from kvraft.rpc.core.context import Context
 from kvraft.rpc.core.continuation import BatchWriter
 from kvraft.rpc.core.header import ResponseHeaders
 from kvraft.rpc.users.delivery import ephemeral, pulling
+from kvraft.rpc.users.delivery.leasing import Leasing
 from kvraft.rpc.users.delivery.queue_pages import DeadLetterPage, QueuePage
 from kvraft.rpc.users.delivery.receive_service import ReceiveService
 from kvraft.rpc.users.messages import message_responses
@@ -60,6 +61,7 @@ class MessageServicer(UserService):
         self._write = write
         self._batches = BatchWriter(node)
         self._receive = ReceiveService(node, headers, router.proxy)
+        self._leasing = Leasing(node, headers)
         self._router = router
 
     # --- sending ------------------------------------------------------------------------------
@@ -118,6 +120,11 @@ class MessageServicer(UserService):
         self, request: message_pb2.PullMessagesRequest, _context: Context
     ) -> message_pb2.PullMessagesResponse:
         return await pulling.pull(self._node, self._headers, request)
+
+    async def LeaseMessages(
+        self, request: message_pb2.LeaseMessagesRequest, _context: Context
+    ) -> message_pb2.LeaseMessagesResponse:
+        return await self._leasing.serve(request)
 
     # --- queues -------------------------------------------------------------------------------
 

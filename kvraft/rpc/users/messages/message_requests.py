@@ -14,17 +14,20 @@ from google.protobuf.timestamp_pb2 import Timestamp
 from kvraft.api.errors import RequestError
 from kvraft.api.limits import (
     FILE_NAME_BYTES_MAX,
+    LEASED_MESSAGES_MAX,
+    MESSAGE_LEASE_S_MAX,
     MIME_TYPE_BYTES_MAX,
     PAYLOAD_BYTES_MAX,
     URI_BYTES_MAX,
 )
 from kvraft.api.media_uris import NOT_IN_FILE_NAME
 from kvraft.api.protowire import Writer
-from kvraft.machine import fields
+from kvraft.machine import features, fields
 from kvraft.machine.plain import Outgoing, of_send_request
 from kvraft.machine.work import RECIPIENT_WORK
-from kvraft.rpc.core.rules import Write, invalid
+from kvraft.rpc.core.rules import Write, check_most, invalid
 from kvraft.rpc.users.messages.receive_requests import check_nack
+from kvraft.rpc.validation import feature_level
 from kvraft.rpc.validation.checks import (
     check_bytes,
     check_device_id,
@@ -33,6 +36,7 @@ from kvraft.rpc.validation.checks import (
     check_new_id,
     check_user_id,
 )
+from kvraft.rpc.validation.edit_checks import check_duration
 from kvraft.rpc.validation.field_rules import check_fields, validator
 from kvraft.v1 import message_pb2
 
@@ -274,6 +278,8 @@ def _check_timestamp(field: str, time: Timestamp) -> None:
 @validator(message_pb2.AcknowledgeMessagesRequest)
 def check_acknowledge(request: message_pb2.AcknowledgeMessagesRequest) -> None:
     """Checks an AcknowledgeMessages."""
+    if request.lease_revision:
+        feature_level.require(features.JOB_QUEUES, "`lease_revision`")
     check_batched_acknowledgement(request)
     _check_seqs("seqs", request.seqs)
     _check_seqs("nacks", [nack.seq for nack in request.nacks])
@@ -284,6 +290,26 @@ def check_batched_acknowledgement(request: message_pb2.AcknowledgeMessagesReques
     stream is bounded only by the window."""
     check_fields(request)
     for position, nack in enumerate(request.nacks):
+        check_nack(f"nacks[{position}]", nack)
+    if request.lease_revision:
+        if request.epoch or request.through_seq:
+            raise invalid("lease_revision", "must not be set together with `epoch` or `through_seq`")
+        if request.HasField("lease_duration"):
+            check_duration("lease_duration", request.lease_duration, 1, MESSAGE_LEASE_S_MAX)
+    elif request.extend_seqs or request.release_seqs or request.HasField("lease_duration"):
+        raise invalid("lease_revision", "is required to extend or release a lease")
+
+
+@validator(message_pb2.LeaseMessagesCommand)
+def check_lease(command: message_pb2.LeaseMessagesCommand) -> None:
+    """Checks the command of a LeaseMessages."""
+    check_fields(command)
+    check_most("max_messages", command.max_messages, LEASED_MESSAGES_MAX)
+    if (command.seqs or command.nacks) and not command.previous_lease_revision:
+        raise invalid("previous_lease_revision", "is required with `seqs` or `nacks`")
+    _check_seqs("seqs", command.seqs)
+    _check_seqs("nacks", [nack.seq for nack in command.nacks])
+    for position, nack in enumerate(command.nacks):
         check_nack(f"nacks[{position}]", nack)
 
 

@@ -20,11 +20,12 @@ PULL_WAIT_S_MAX = 60
 
 def attach_order(node: Serving, attach: message_pb2.ReceiveCommand.Attach) -> AttachOrder:
     """Validates an attach command and applies its defaults. Under the legacy lifetime policy, a disconnect
-    always counts as a failed delivery."""
+    or a takeover always counts as a failed delivery."""
     check_user_id("attach.user_id", attach.user_id)
     check_device_id("attach.device_id", attach.device_id)
     check_most("attach.window_messages", attach.window_messages, WINDOW_MESSAGES_MAX)
     check_most("attach.window_bytes", attach.window_bytes, WINDOW_BYTES_MAX)
+    is_legacy = policy.of(node.state, node.feature_level) == admin_pb2.LIFETIME_POLICY_LEGACY
     return AttachOrder(
         attachment_id=attach.attachment_id,
         user_id=attach.user_id,
@@ -32,8 +33,8 @@ def attach_order(node: Serving, attach: message_pb2.ReceiveCommand.Attach) -> At
         epoch=attach.epoch,
         window_messages=attach.window_messages or WINDOW_MESSAGES_DEFAULT,
         window_bytes=attach.window_bytes or WINDOW_BYTES_MAX,
-        fail_on_disconnect=attach.fail_on_disconnect
-        or policy.of(node.state, node.feature_level) == admin_pb2.LIFETIME_POLICY_LEGACY,
+        fail_on_disconnect=attach.fail_on_disconnect or is_legacy,
+        fail_on_takeover=is_legacy,
         fail_on_detach=attach.fail_on_disconnect,
         wants_reactions=attach.reaction_events,
     )

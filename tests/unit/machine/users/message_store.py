@@ -195,7 +195,7 @@ def _check_queue(
 ) -> None:
     key = keys.queue_key(user_id, device_id)
     parts: dict[bytes, dict[bytes, bytes]] = {
-        tag: {} for tag in (b"e", b"k", b"l", b"r", b"s", b"t", b"v", b"w")
+        tag: {} for tag in (b"e", b"h", b"i", b"k", b"l", b"r", b"s", b"t", b"v", b"w")
     }
     for row_key, row in rows.items():
         if row_key.startswith(key) and row_key != key:
@@ -224,14 +224,17 @@ def _check_queue(
     assert (
         sum(each.collapse_key.startswith("sync:") for each in entries.values()) <= SYNCHRONIZE_EVENTS_MAX + 1
     )
-    assert header.live + header.scheduled - len(exempt) <= queues.MESSAGES_MAX
-    assert header.live_bytes + header.scheduled_bytes - sum(exempt) <= queues.BYTES_MAX
+    assert header.live + header.scheduled - header.jobs - len(exempt) <= queues.MESSAGES_MAX
+    assert header.live_bytes + header.scheduled_bytes - header.job_bytes - sum(exempt) <= queues.BYTES_MAX
     sources = {
         each
         for entry in (*entries.values(), *scheduled.values(), *(letters if header.dead_bytes else ()))
         for each in queue_quotas.split(entry.sources)
     }
-    assert set(parts[b"s"]) == {keys.source_usage_key(key, each) for each in sources}
+    assert set(parts[b"s"]) == {keys.source_usage_key(key, each) for each in sources - {queue_quotas.JOBS}}
+    leased = {keys.seq_of_row(row_key) for row_key in parts[b"h"]}
+    assert sorted(map(keys.seq_of_row, parts[b"i"])) == sorted(leased)
+    assert leased <= set(entries)
     assert not header.attempts or header.suspect_seq == header.ack_floor + 1
     assert parts[b"k"] == {
         keys.collapse_row_key(key, entry.collapse_key): seq.to_bytes(8)

@@ -25,6 +25,8 @@ BOUNDED = {
     "dead_bytes",
     "attempts",
     "indexed",
+    "jobs",
+    "job_bytes",
 }
 
 

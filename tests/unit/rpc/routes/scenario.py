@@ -184,6 +184,10 @@ class Scenario:
     async def _queues(self) -> None:
         device = {"user_id": "dan", "device_id": "phone"}
         await self.ok("AcknowledgeMessages", through_seq=1, **device)
+        leased = await self.ok("LeaseMessages", **device)
+        await self.ok(
+            "AcknowledgeMessages", lease_revision=leased.lease_revision or 1, extend_seqs=[2], **device
+        )
         await self.ok("RedriveDeadLetters", **device)
         await self.ok("DeleteDeadLetters", **device)
         await self.fails("DEVICE_NOT_FOUND", "PurgeQueue", user_id="dan", device_id="web")

@@ -4,6 +4,7 @@ import com.google.protobuf.ByteString;
 import com.google.protobuf.Descriptors.FieldDescriptor;
 import com.google.protobuf.Message;
 import dev.kvraft.v1.BatchSendMessagesResponse;
+import dev.kvraft.v1.LeaseMessagesRequest;
 import dev.kvraft.v1.RequestId;
 import dev.kvraft.v1.RevokeSessionsRequest;
 import dev.kvraft.v1.SendMessageRequest;
@@ -46,12 +47,14 @@ final class Attempts<Q extends Message, A> {
     }
 
     /**
-     * Gives an idempotency key to the writes that are not batched. The node may hold the response of a revocation for a
-     * second, and an upload of contacts takes several commands.
+     * Gives an idempotency key to the writes that are not batched. The node may hold the response of a revocation or a
+     * lease, and an upload of contacts takes several commands.
      */
     @SuppressWarnings("unchecked")
     static <Q extends Message> Q withOwnKey(Q request) {
-        boolean isAlone = request instanceof RevokeSessionsRequest || request instanceof UploadContactsRequest;
+        boolean isAlone = request instanceof RevokeSessionsRequest
+                || request instanceof LeaseMessagesRequest
+                || request instanceof UploadContactsRequest;
         if (isAlone && !hasRequestId(request)) {
             ByteString key = ByteString.copyFromUtf8(UUID.randomUUID().toString());
             RequestId requestId = RequestId.newBuilder().setIdempotencyKey(key).build();
@@ -77,7 +80,8 @@ final class Attempts<Q extends Message, A> {
             fail(KvraftException.timedOut(last, maybeApplied));
             return;
         }
-        if (last != null && !hasRequestId(request)) { // a request ID requires the same request
+        // A request ID requires the same request, but that of LeaseMessages does not cover the wait.
+        if (last != null && (!hasRequestId(request) || request instanceof LeaseMessagesRequest)) {
             request = LongPolls.withWait(request, Duration.ofNanos(Math.max(0, waitEnd - System.nanoTime())));
         }
         if (!isEphemeral(request)) {

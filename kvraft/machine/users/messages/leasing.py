@@ -1,0 +1,130 @@
+"""Leasing hands each message of a queue to one of several workers (`queues.message_leases`).
+
+An expired lease counts as a failed delivery. A worker that crashes fails all of its messages, so each of
+them is next leased alone, and only the one that causes the crashes becomes a dead letter.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from kvraft.api.reasons import Reason
+from kvraft.machine.results import Failed
+from kvraft.machine.users.core import keys
+from kvraft.machine.users.core.registry import PLAIN_WORK, Steps, command
+from kvraft.machine.users.core.rows import has_device
+from kvraft.machine.users.core.space import UserSpace
+from kvraft.machine.users.messages import acknowledgements
+from kvraft.machine.users.queues import dead_letters, message_leases, queues
+from kvraft.machine.users.queues.message_leases import NO_WORKER, Lease
+from kvraft.machine.users.queues.open_queue import OpenQueue
+from kvraft.machine.users.queues.queue_rows import decode_entry
+from kvraft.storage.interfaces import StateReader
+from kvraft.v1 import message_pb2
+
+BYTES_MAX = 1 << 20
+"""A lease takes no further message once it has this much."""
+EXPIRED = "the lease expired"
+"""The reason of a dead letter whose last worker did not respond."""
+_SKIPPED_MAX = 100
+"""The expired, purged and dead-lettered messages that one command passes."""
+
+
+def _work(_: StateReader, request: message_pb2.LeaseMessagesCommand) -> int:
+    return PLAIN_WORK * (request.max_messages + len(request.seqs) + len(request.nacks))
+
+
+@command("lease_messages", work=_work)
+def lease(space: UserSpace, request: message_pb2.LeaseMessagesCommand) -> Steps:
+    """Applies the results of a worker's previous lease, and leases the next messages."""
+    user_id, device_id = request.user_id, request.device_id
+    if not has_device(space.state, user_id, device_id):
+        return Failed(Reason.DEVICE_NOT_FOUND, name=device_id)
+    if space.get(keys.session_key(user_id, device_id)) is not None:
+        return Failed(Reason.SESSION_OPEN)
+    results = message_pb2.AcknowledgeMessagesRequest(
+        user_id=user_id,
+        device_id=device_id,
+        lease_revision=request.previous_lease_revision,
+        seqs=request.seqs,
+        nacks=request.nacks,
+    )
+    acknowledged = yield from acknowledgements.under_lease(space, results, request.max_messages)
+    queue = OpenQueue(space, user_id, device_id)
+    leasing, stored = _Leasing(space, queue, request), queue.row.encode()
+    if 0 < queue.row.lease_due_ms <= space.clock_ms:
+        yield from leasing.take_returned()
+    yield from leasing.take_new()
+    if leasing.seqs or leasing.skipped or queue.row.encode() != stored:
+        queue.close()
+    return message_pb2.LeaseMessagesResult(seqs=leasing.seqs, lost_seqs=acknowledged.lost_seqs)
+
+
+class _Leasing:
+    """The choice of the messages of one lease."""
+
+    def __init__(self, space: UserSpace, queue: OpenQueue, request: message_pb2.LeaseMessagesCommand) -> None:
+        self._space, self._queue = space, queue
+        self._lease = Lease(space.clock_ms + request.lease_ms, space.revision)
+        self._messages_left, self._bytes_left = request.max_messages, BYTES_MAX
+        self.seqs: list[int] = []
+        self.skipped = 0
+
+    def take_returned(self) -> Iterator[int]:
+        """Leases the messages whose lease or retry delay has ended, in steps."""
+        space, key, row = self._space, self._queue.key, self._queue.row
+        from_ms, count_max = row.lease_due_ms, self._messages_left + _SKIPPED_MAX
+        ending = message_leases.earliest(space.state, key, from_ms, count_max)
+        space.looked_at += len(ending)
+        for until_ms, seq in ending:
+            if until_ms > space.clock_ms or self._is_complete():
+                break
+            self._take_again(seq)
+            yield 0
+        first = message_leases.earliest(space.state, key, from_ms, 1)
+        row.lease_due_ms = first[0][0] if first else 0
+
+    def take_new(self) -> Iterator[int]:
+        """Leases the oldest messages that have never been leased, in steps."""
+        state, key, row = self._space.state, self._queue.key, self._queue.row
+        while row.live and not self._is_complete():
+            found = queues.first_from(state, key, max(row.leased_seq, row.ack_floor) + 1, row.next_seq)
+            if found is None:
+                row.leased_seq = row.next_seq - 1
+                return
+            seq, entry = found[0], decode_entry(found[1])
+            if entry.expire_ms > self._space.clock_ms:
+                self._take(seq, entry.size_bytes)
+            else:
+                self.skipped += 1
+            row.leased_seq = seq
+            yield 0
+
+    def _is_complete(self) -> bool:
+        return not self._messages_left or self._bytes_left <= 0 or self.skipped == _SKIPPED_MAX
+
+    def _take_again(self, seq: int) -> None:
+        """Leases a message whose lease has ended, unless it is about to leave the queue or needs a lease
+        of its own."""
+        space, queue = self._space, self._queue
+        entry = decode_entry(space.get(keys.entry_key(queue.key, seq)) or b"")
+        ended = message_leases.find(space.state, queue.key, seq)
+        assert ended is not None, f"message {seq} is in the lease index, but has no lease"
+        if entry.expire_ms <= space.clock_ms or seq <= queue.row.purged_seq:
+            message_leases.delete(space, queue.key, seq)
+            self.skipped += 1
+        elif ended.revision == NO_WORKER:
+            self._take(seq, entry.size_bytes)
+        elif self.seqs:
+            self._messages_left = 0
+        elif dead_letters.count_any_failure(space, queue, seq, EXPIRED):
+            self.skipped += 1
+        else:
+            self._take(seq, entry.size_bytes)
+            self._messages_left = 0
+
+    def _take(self, seq: int, size_bytes: int) -> None:
+        message_leases.put(self._space, self._queue.key, self._queue.row, seq, self._lease)
+        self.seqs.append(seq)
+        self._messages_left -= 1
+        self._bytes_left -= size_bytes

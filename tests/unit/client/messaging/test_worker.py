@@ -1,0 +1,221 @@
+"""Workers, over the real services of one node that leads. The tests move the cluster's clock."""
+
+from __future__ import annotations
+
+import asyncio
+from collections import Counter
+from collections.abc import AsyncGenerator, Callable
+from contextlib import aclosing, suppress
+from typing import Any
+
+import pytest
+
+from kvraft.client import Aborted, AlreadyExists, Client, Job, NotFound, OutgoingMessage, SyncClient
+from kvraft.client.messaging import worker
+from kvraft.machine.users.core.registry import COMMANDS
+from kvraft.machine.users.queues import dead_letters
+from tests.cluster.support.harness import eventually
+from tests.support.fakes.one_node import OneNode
+from tests.unit.client.messaging.test_messages import with_client
+
+
+async def until(condition: Callable[[], bool]) -> None:
+    async def holds() -> bool:
+        return condition()
+
+    await eventually(holds, "the condition")
+
+
+async def add(client: Client, count: int) -> None:
+    await client.messages.send_many(
+        [OutgoingMessage(sender_id="app", to="bob", text=str(each)) for each in range(count)]
+    )
+
+
+def working(client: Client, **options: Any) -> aclosing[AsyncGenerator[Job, None]]:
+    return aclosing(aiter(client.messages.work("bob", "phone", **options)))
+
+
+async def attempts(client: Client) -> list[int]:
+    return [each.attempt for each in (await client.messages.pull("bob", "phone")).deliveries]
+
+
+def count_leases(monkeypatch: pytest.MonkeyPatch) -> list[object]:
+    """Returns a list that grows with each lease command that is applied."""
+    applied: list[object] = []
+    declared = COMMANDS["lease_messages"]
+
+    def handler(space: Any, request: Any) -> Any:
+        applied.append(request)
+        return declared.handler(space, request)
+
+    monkeypatch.setitem(COMMANDS, "lease_messages", declared._replace(handler=handler))
+    return applied
+
+
+@pytest.mark.parametrize("is_one_killed", [False, True])
+def test_four_workers_run_200_jobs_once(monkeypatch: pytest.MonkeyPatch, *, is_one_killed: bool) -> None:
+    async def scenario(served: OneNode, client: Client) -> None:
+        runs = Counter[str]()
+
+        async def work(*, dies: bool) -> None:
+            async with working(client, lease_s=2, until_empty=True) as jobs:
+                async for job in jobs:
+                    runs[job.text] += 1
+                    if dies and runs.total() > 20:
+                        job._lease.held.clear()  # it neither extends the lease nor returns the job
+                        return
+                    await asyncio.sleep(0)
+                    job.ack_soon()
+
+        async def only_the_lost_job_is_left() -> bool:
+            return (await client.messages.queue("bob", "phone")).queue.live <= 1
+
+        await add(client, 200)
+        workers = asyncio.gather(*(work(dies=is_one_killed and number == 0) for number in range(4)))
+        if is_one_killed:
+            await eventually(only_the_lost_job_is_left, "the others have finished")
+            served.node.wall_ms += 2_000
+        await workers
+        assert len(runs) == 200
+        assert runs.total() == 200 + is_one_killed
+        assert (await client.messages.queue("bob", "phone")).queue.acked == 200
+
+    leases = count_leases(monkeypatch)
+    with_client(scenario)
+    assert len(leases) < 300, "a job costs one write"
+
+
+def test_a_job_wakes_only_one_of_the_waiting_workers(monkeypatch: pytest.MonkeyPatch) -> None:
+    async def scenario(served: OneNode, _: Client) -> None:
+        async with Client(served.endpoints, timeout_s=100) as client:
+            waiting = [
+                asyncio.create_task(anext(aiter(client.messages.work("bob", "phone")))) for _ in range(16)
+            ]
+            await until(lambda: served.node.queue_waiters.limit.taken == 16)
+            leases.clear()
+            await add(client, 2)
+            await until(lambda: sum(each.done() for each in waiting) == 2)
+            assert len(leases) == 2
+            for each in waiting:
+                each.cancel()
+
+    leases = count_leases(monkeypatch)
+    with_client(scenario)
+
+
+def test_the_lease_of_a_long_job_is_extended() -> None:
+    async def scenario(served: OneNode, client: Client) -> None:
+        await add(client, 1)
+        async with working(client, lease_s=1) as jobs:
+            job = await anext(jobs)
+            served.node.wall_ms += 900
+            revision = served.node.revision
+            await until(lambda: served.node.revision > revision)
+            served.node.wall_ms += 900
+            request = client.messages.work("bob", "phone")._request(may_wait=False)
+            assert not (await client._failover.call(worker._LEASE, request)).deliveries
+            assert await job.ack()
+
+    with_client(scenario)
+
+
+def test_a_job_that_was_leased_again_cannot_be_acknowledged() -> None:
+    async def scenario(served: OneNode, client: Client) -> None:
+        await add(client, 1)
+        async with working(client) as slow, working(client) as other:
+            first = await anext(slow)
+            served.node.wall_ms += 30_000
+            second = await anext(other)
+            assert second.lease_revision > first.lease_revision
+            assert not await first.ack()
+            assert await second.ack()
+
+    with_client(scenario)
+
+
+def test_an_exception_fails_only_the_running_job() -> None:
+    async def scenario(_: OneNode, client: Client) -> None:
+        await add(client, 3)
+        with suppress(ZeroDivisionError):
+            async with working(client, max_messages=3) as jobs:
+                (await anext(jobs)).ack_soon()
+                await anext(jobs)
+                raise ZeroDivisionError
+        assert await attempts(client) == [2, 1]
+        async with working(client, max_messages=3, until_empty=True) as jobs:
+            assert [await job.ack() async for job in jobs] == [True, True]
+
+    with_client(scenario)
+
+
+def test_closing_the_client_sends_the_results() -> None:
+    async def scenario(served: OneNode, client: Client) -> None:
+        await add(client, 2)
+        async with Client(served.endpoints) as other:
+            jobs = aiter(other.messages.work("bob", "phone", max_messages=2))
+            (await anext(jobs)).ack_soon()
+        assert await attempts(client) == [1]
+        await jobs.aclose()
+
+    with_client(scenario)
+
+
+def test_a_blocking_worker_retries_a_job_until_it_is_a_dead_letter() -> None:
+    def work(endpoints: str) -> None:
+        with SyncClient(endpoints) as client:
+            for job in client.messages.work("bob", "phone", max_messages=2, until_empty=True):
+                if job.text == "1":
+                    job.nack(reason="broken")
+                else:
+                    job.ack_soon()
+
+    async def scenario(served: OneNode, client: Client) -> None:
+        await add(client, 3)
+        await asyncio.to_thread(work, served.endpoints)
+        (letter,) = (await client.messages.dead_letters("bob", "phone")).dead_letters
+        assert (letter.message.text, letter.reason) == ("1", "broken")
+
+    with_client(scenario)
+
+
+def test_a_worker_needs_a_device_without_a_session() -> None:
+    async def scenario(_: OneNode, client: Client) -> None:
+        with pytest.raises(NotFound):
+            await anext(aiter(client.messages.work("bob", "unknown")))
+        await add(client, 1)
+        async with aclosing(aiter(client.messages.receive("bob", "phone"))) as messages:
+            await anext(messages)
+            with pytest.raises(AlreadyExists):
+                await anext(aiter(client.messages.work("bob", "phone")))
+
+    with_client(scenario)
+
+
+def test_receivers_that_take_over_from_each_other_fail_no_job() -> None:
+    async def scenario(_: OneNode, client: Client) -> None:
+        await add(client, 1)
+        receivers = [
+            aiter(client.messages.receive("bob", "phone", fail_on_disconnect=True))
+            for _ in range(dead_letters.ATTEMPTS_MAX + 1)
+        ]
+        messages = [await anext(each) for each in receivers]
+        assert {each.delivery.attempt for each in messages} == {1}
+        await messages[-1].ack()
+        for each in receivers[:-1]:
+            with pytest.raises(Aborted):
+                await anext(each)
+        await receivers[-1].aclose()
+
+    with_client(scenario)
+
+
+@pytest.mark.parametrize(
+    "options", [{"lease_s": 0.5}, {"lease_s": 3_601}, {"max_messages": 0}, {"max_messages": 257}]
+)
+def test_invalid_options_are_refused_at_once(options: dict[str, Any]) -> None:
+    async def scenario(_: OneNode, client: Client) -> None:
+        with pytest.raises(ValueError, match=next(iter(options))):
+            client.messages.work("bob", "phone", **options)
+
+    with_client(scenario)
