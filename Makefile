@@ -449,6 +449,11 @@ bench-peers: install $(PEERS)/generator $(PEERS)/.installed-redis ## Compare wit
 		--runs=$(RUNS) --seconds=$(SECONDS_EACH) $(OPERATIONS:%=--operation=%) $(CALLERS:%=--callers=%) $(BEFORE:%=--before=%) \
 		$(SUITE:%=--suite=%) $(CONTENDERS:%=--contender=%) $(CONNECTIONS:%=--connections=%)
 
+.PHONY: bench-jobs
+bench-jobs: install $(PEERS)/.installed ## Compare worker pools with JetStream (OPTIONS=--help)
+	@go -C $(GENERATOR) build -o $(PEERS_PATH)/jobs-generator ./jobs
+	@PATH=$(PEERS_PATH):$$PATH $(BIN)/python -m bench.peers.jobs $(OPTIONS)
+
 # Dependencies of `make bench-chat`. Centrifugo is not in go.mod, which keeps its dependencies out of the generator's build.
 CENTRIFUGO := github.com/centrifugal/centrifugo/v6@v6.9.1
 
