@@ -8,7 +8,6 @@
     system      a three-node cluster of any system
     etcd, jetstream, redis, kvraft    start each system
     jobs        worker pools: `make bench-jobs`
-    etcd, jetstream, kvraft    start each system
 
 The nodes and the load generator share one machine, and systems are idle while another is measured. One Go
 program (`bench/generator`) drives every system through its usual Go client. Each round starts with a

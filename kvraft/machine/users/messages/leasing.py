@@ -19,7 +19,6 @@ from kvraft.machine.users.queues import dead_letters, message_leases, queues
 from kvraft.machine.users.queues.message_leases import NO_WORKER, Lease
 from kvraft.machine.users.queues.open_queue import OpenQueue
 from kvraft.machine.users.queues.queue_rows import decode_entry
-from kvraft.storage.interfaces import StateReader
 from kvraft.v1 import message_pb2
 
 BYTES_MAX = 1 << 20
@@ -30,11 +29,12 @@ _SKIPPED_MAX = 100
 """The expired, purged and dead-lettered messages that one command passes."""
 
 
-def _work(_: StateReader, request: message_pb2.LeaseMessagesCommand) -> int:
+def work_of(request: message_pb2.LeaseMessagesCommand) -> int:
+    """Returns the approximate work of a lease."""
     return PLAIN_WORK * (request.max_messages + len(request.seqs) + len(request.nacks))
 
 
-@command("lease_messages", work=_work)
+@command("lease_messages", work=lambda _, request: work_of(request))
 def lease(space: UserSpace, request: message_pb2.LeaseMessagesCommand) -> Steps:
     """Applies the results of a worker's previous lease, and leases the next messages."""
     user_id, device_id = request.user_id, request.device_id

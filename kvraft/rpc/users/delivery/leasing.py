@@ -17,6 +17,7 @@ from kvraft.internal.v1.command_pb2 import Command
 from kvraft.machine.results import UserDataResult
 from kvraft.machine.users.core import keys
 from kvraft.machine.users.core.rows import has_device
+from kvraft.machine.users.messages.leasing import work_of
 from kvraft.machine.users.queues import message_leases, queues
 from kvraft.machine.users.queues.queue_rows import decode_entry
 from kvraft.node.serving import Serving
@@ -163,7 +164,7 @@ class Leasing:
     async def _lease(self, command: Command) -> LeaseMessagesResponse:
         """Proposes a lease, and reads those of its messages that it still holds. Raises RequestError."""
         node, request = self._node, command.user_data.lease_messages
-        answer = await node.write(command.SerializeToString(), grows_state=False)
+        answer = await node.write(command.SerializeToString(), grows_state=False, work=work_of(request))
         assert isinstance(answer.result, UserDataResult), answer
         result = answer.result.response
         assert isinstance(result, LeaseMessagesResult), result
