@@ -10,7 +10,7 @@ async def asynchronous(client: Client) -> None:
     await client.kv.put("k", b"v")  # error: arg-type
     await client.kv.put(b"k")  # error: call-arg
     await client.kv.put(b"k", b"v", True)  # error: call-arg
-    await client.kv.put(b"k", b"v", ttl_s=5)  # error: call-arg
+    await client.kv.put(b"k", b"v", ttl=5)  # error: call-arg
     await client.kv.get(b"k", consistency="stale")  # error: arg-type
     print((await client.kv.get(b"k")).kv.value)  # error: union-attr
     print(client.kv.get(b"k").kv)  # error: attr-defined
@@ -44,7 +44,7 @@ async def transactions(client: Client) -> None:
 
 def synchronous(client: SyncClient) -> None:
     client.kv.put(b"k", "v")  # error: arg-type
-    client.kv.put(b"k", b"v", ttl_s=5)  # error: call-arg
+    client.kv.put(b"k", b"v", ttl=5)  # error: call-arg
     client.kv.get("k")  # error: arg-type
     print(client.kv.get(b"k").kv.value)  # error: union-attr
     print(client.kv.get(b"k").value)  # error: attr-defined
