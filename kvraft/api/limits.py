@@ -12,6 +12,8 @@ DAY_MS = 24 * 60 * 60 * 1_000
 
 KEY_BYTES_MAX = 480
 """Maximum key size. With its internal prefix, a key must fit LMDB's limit of 511 bytes."""
+OWNED_KEY_BYTES_MAX = 400
+"""Maximum size of a key with an owner, whose internal prefix is longer."""
 VALUE_BYTES_MAX = 1 << 20
 """Maximum value size."""
 BOUND_BYTES_MAX = KEY_BYTES_MAX + 1

@@ -38,6 +38,8 @@ async def write(call: GatewayCall, request: Request, asked: Any) -> Message:
     if asked.return_previous:
         raise invalid("return_previous cannot be combined with a condition")
     swap = kv_pb2.CompareAndSetRequest(key=asked.key, expected_revision=expected)
+    if asked.HasField("owner"):
+        swap.owner = asked.owner
     if asked.HasField("request_id"):
         swap.request_id.CopyFrom(asked.request_id)
     deletes = isinstance(asked, kv_pb2.DeleteRequest)

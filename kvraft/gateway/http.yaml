@@ -10,6 +10,7 @@ http:
     - {selector: kvraft.v1.KvService.Delete, delete: "/v1/keys/{key=**}"}
     - {selector: kvraft.v1.KvService.Range, get: "/v1/keys"}
     - {selector: kvraft.v1.KvService.StreamRange, get: "/v1/keys:stream"}
+    - {selector: kvraft.v1.KvService.ListOwnedKeys, get: "/v1/keys:owned"}
     - {selector: kvraft.v1.KvService.DeleteRange, delete: "/v1/keys"}
     - {selector: kvraft.v1.KvService.CompactRevisions, post: "/v1/keys:compactRevisions", body: "*"}
     - {selector: kvraft.v1.KvService.CompareAndSet, post: "/v1/keys:compareAndSet", body: "*"}

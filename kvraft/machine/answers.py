@@ -44,6 +44,8 @@ _WithRecord = StoredAnswer.Put | StoredAnswer.Delete | StoredAnswer.Compared | S
 _RESPONSES = {field.name: field.number for field in user_data_pb2.UserDataResponse.DESCRIPTOR.fields}
 UNSTORED = "set_reaction"
 """The command whose response is stored empty. The values of reactions must end with their message."""
+OF_OWNER = StoredAnswer(is_of_owner=True).SerializeToString()
+"""Appended to a response that may hold an owner's keys. It then counts as user data."""
 
 
 def encode_answer(answer: Answer) -> bytes:
@@ -82,7 +84,8 @@ def user_data_revision(data: bytes, before: int) -> int | None:
     stored = StoredAnswer.FromString(data)
     responses = stored.list.answers if stored.HasField("list") else (stored,)
     has_user_data = any(
-        each.WhichOneof("result") in ("send", "user_data") and each.revision < before for each in responses
+        (stored.is_of_owner or each.WhichOneof("result") in ("send", "user_data")) and each.revision < before
+        for each in responses
     )
     return stored.revision if has_user_data else None
 

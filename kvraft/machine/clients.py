@@ -16,7 +16,7 @@ import xxhash
 from kvraft.api.reasons import Reason
 from kvraft.internal.v1 import command_pb2
 from kvraft.machine import keys
-from kvraft.machine.answers import decode_answer, encode_answer
+from kvraft.machine.answers import OF_OWNER, decode_answer, encode_answer
 from kvraft.machine.caller import NOBODY, Caller
 from kvraft.machine.results import Answer, Failed
 from kvraft.machine.work import PAGE_BYTES
@@ -125,13 +125,15 @@ class Clients:
             return Answer(revision, Failed(Reason.TOO_MANY_UNACKNOWLEDGED, client_id))
         return None
 
-    def remember(self, command: command_pb2.Command, fingerprint: bytes, answer: Answer) -> None:
+    def remember(
+        self, command: command_pb2.Command, fingerprint: bytes, answer: Answer, is_of_owner: bool = False
+    ) -> None:
         """Stores the response to a command for which `recall` returned None."""
         client_id, sequence = command.client_id, command.sequence
         client = self._find(client_id)
         if client is None:
             return  # this command has unregistered the client
-        row = fingerprint + encode_answer(answer)
+        row = fingerprint + encode_answer(answer) + (OF_OWNER if is_of_owner else b"")
         if len(row) > ANSWER_BYTES_MAX:
             # The write stands. The marker keeps a retry from applying it again.
             too_large = Failed(Reason.ANSWER_TOO_LARGE, sequence)

@@ -199,6 +199,8 @@ HELD_IDS = 9
 """In a sharded cluster, an erased ID is held back until no clock can confuse its owners."""
 REPLACEMENT_KEEPS_MESSAGES = 9
 """A login does not replace a recently used device that holds a message which history cannot supply."""
+OWNED_KEYS = 9
+"""A key can have an owner."""
 EXPIRING_KEYS = 9
 """A key can have a deadline of its own."""
 CONTACT_UPLOADS = 9

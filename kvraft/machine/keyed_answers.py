@@ -15,7 +15,7 @@ from kvraft.api.limits import REMEMBERED_MS
 from kvraft.api.reasons import Reason
 from kvraft.internal.v1 import command_pb2
 from kvraft.machine import keys, sweeps
-from kvraft.machine.answers import encode_answer
+from kvraft.machine.answers import OF_OWNER, encode_answer
 from kvraft.machine.clients import answer_of_row
 from kvraft.machine.results import Answer, Failed
 from kvraft.storage.interfaces import StateReader, StateTransaction
@@ -53,15 +53,25 @@ def recall_from(state: StateReader, rows: Sequence[bytes], expected: bytes, revi
     return answer_of_row(row)
 
 
-def remember(
-    state: StateTransaction, command: command_pb2.Command, fingerprint: bytes, answer: Answer, clock_ms: int
+def remember(  # noqa: PLR0917 - compiled code passes no keywords
+    state: StateTransaction,
+    command: command_pb2.Command,
+    fingerprint: bytes,
+    answer: Answer,
+    clock_ms: int,
+    is_of_owner: bool,
 ) -> None:
     """Stores the response to a command for which `recall` returned None."""
-    row = fingerprint + encode_answer(answer)
-    if len(row) > ANSWER_BYTES_MAX:
-        row = fingerprint + encode_answer(Answer(answer.revision, Failed(Reason.ANSWER_TOO_LARGE)))
     row_key, _ = keys.keyed_answer_keys(clock_ms // REMEMBERED_MS, command.principal, command.idempotency_key)
-    state.put(row_key, row, None)
+    state.put(row_key, limited_row(fingerprint, answer, is_of_owner), None)
+
+
+def limited_row(fingerprint: bytes, answer: Answer, is_of_owner: bool) -> bytes:
+    """Returns the row of a response, or that of ANSWER_TOO_LARGE."""
+    row = fingerprint + encode_answer(answer) + (OF_OWNER if is_of_owner else b"")
+    if len(row) > ANSWER_BYTES_MAX:
+        return fingerprint + encode_answer(Answer(answer.revision, Failed(Reason.ANSWER_TOO_LARGE)))
+    return row
 
 
 def has_forgettable(state: StateReader, clock_ms: int) -> bool:

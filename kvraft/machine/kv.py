@@ -191,7 +191,6 @@ WITHOUT_STEPS: dict[str, Callable[[KvSpace, Any], Result]] = {
     "delete": delete,
     "compare_and_set": compare_and_set,
     "increment": increment,
-    "compact_revision": compact,
 }
 """Handlers that never pause, by their field of `Command`."""
 

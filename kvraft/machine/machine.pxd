@@ -34,6 +34,7 @@ cdef class Machine:
     cdef tuple _recall(self, data, command)
     cdef _execute(self, command, term)
     cdef _execute_owned(self, command, term)
+    cdef _execute_keys(self, KvSpace space, command, kind)
     cdef _execute_plain(self, command, foreign_revision, parsed)
     cdef _execute_channel(self, KvSpace space, entry)
     cdef _spend(self, long long work)

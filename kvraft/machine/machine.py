@@ -21,7 +21,7 @@ from google.protobuf.unknown_fields import UnknownFieldSet
 
 from kvraft.api.limits import LIST_ANSWER_BYTES_MAX, LIST_WORK_MAX, REMOVED_BYTES_MAX
 from kvraft.api.reasons import Reason
-from kvraft.internal.v1 import cell_pb2, command_pb2
+from kvraft.internal.v1 import command_pb2
 from kvraft.machine import (
     expiry,
     features,
@@ -66,7 +66,8 @@ from kvraft.machine.send_result import SendResult
 from kvraft.machine.space import KvSpace
 from kvraft.machine.users import commands as user_data
 from kvraft.machine.users.auth import revocations
-from kvraft.machine.users.core import calendar_time, erasing, policy, quotas
+from kvraft.machine.users.core import calendar_time, erasing, owned_keys, policy, quotas
+from kvraft.machine.users.core.owned_keys import OwnerRows
 from kvraft.machine.users.core.registry import Steps
 from kvraft.machine.users.core.space import Touched, UserSpace
 from kvraft.machine.users.messages import acknowledgements, read_markers, sends
@@ -325,10 +326,11 @@ class Machine:
         answer = done if isinstance(done, Answer) else (yield from done)
         if _has_failed(answer, Reason.ERASURE_IN_PROGRESS) or _is_empty_lease(answer):
             return answer
+        is_of_owner = owned_keys.are_named(command, scanned)
         if command.client_id:
-            self._clients.remember(command, fingerprint, answer)
+            self._clients.remember(command, fingerprint, answer, is_of_owner)
         else:
-            keyed_answers.remember(self._state, command, fingerprint, answer, self.clock_ms)
+            keyed_answers.remember(self._state, command, fingerprint, answer, self.clock_ms, is_of_owner)
         return answer
 
     def _refusal(self, scanned: Scanned) -> Answer | None:
@@ -481,11 +483,17 @@ class Machine:
     def _execute_owned(self, command: command_pb2.Command, term: int) -> Answer | _Pauses:
         """Executes a parsed command whose shard this cell serves."""
         space = KvSpace(self._state, self.revision + 1, self._caller, self.clock_ms)
+        if (kind := command.WhichOneof("command")) and kind in owned_keys.COMMANDS:
+            return self._execute_keys(space, command, kind)
         changed = False
         result: Result
-        match command.WhichOneof("command"):
-            case "put":
-                result = kv.put(space, command.put)
+        match kind:
+            case "of_owner":
+                owner_id, inner = command.of_owner.owner_id, command.of_owner.command
+                if not (self._is_erasing and owned_keys.are_hidden(self._state, owner_id)):
+                    space.state = OwnerRows(self._state, owner_id)
+                    return self._execute_keys(space, inner, inner.WhichOneof("command") or "")
+                result = Failed(Reason.ERASURE_IN_PROGRESS, name=owner_id)
             case "user_data":
                 users = self._users(space)
                 users.needs_result = self._needs_result
@@ -495,22 +503,8 @@ class Machine:
                 if isinstance(done, (SendResult, UserDataResult, Failed)):
                     return self._finish_users(users, done)
                 return self._execute_in_steps(users, done)
-            case "delete" | "compare_and_set" | "increment" | "compact_revision" as kind:
-                result = kv.WITHOUT_STEPS[kind](space, getattr(command, kind))
-            case "touch":
-                result = kv.touch(space, command.touch)
-                changed = not isinstance(result, Failed) and result.record is not None
-            case "delete_range":
-                return self._execute_in_steps(
-                    self._users(space), kv.delete_range(space, command.delete_range, self._removed_max())
-                )
-            case "batch_write":
-                return self._execute_atomic(
-                    space, partial(kv.batch_write, space, command.batch_write, self._removed_max())
-                )
-            case "txn":
-                steps = partial(txn.steps, space, command.txn, self._removed_max())
-                return self._execute_atomic(space, steps, is_long=txn.is_long(command.txn))
+            case "compact_revision":
+                result = kv.compact(space, command.compact_revision)
             case "register_client":
                 self._clients.register(space.revision, self.clock_ms, self._caller.name)
                 result, changed = RegisterClientResult(space.revision), True
@@ -527,15 +521,40 @@ class Machine:
             case "expire":
                 return self._execute_expire(space, command.expire, term)
             case "cell":
-                if (entry := _channel_command(command.cell)) is not None:
+                if (entry := cell_commands.channel_command(command.cell)) is not None:
                     return self._execute_channel(space, entry)
                 return self._execute_cell(space, command)
             case "list":
                 result = Failed(Reason.INVALID_ARGUMENT)  # lists cannot be nested
             case None if not len(UnknownFieldSet(command)):  # empty, not of a newer version
                 result = Failed(Reason.INVALID_ARGUMENT)
-            case kind:
+            case _:
                 raise UnknownCommandError(f"unknown command kind {kind}")
+        return self._finish(space, result, changed=changed)
+
+    def _execute_keys(self, space: KvSpace, command: command_pb2.Command, kind: str) -> Answer | _Pauses:
+        """Executes a command for keys, with or without an owner."""
+        changed = False
+        result: Result
+        match kind:
+            case "put":
+                result = kv.put(space, command.put)
+            case "delete" | "compare_and_set" | "increment":
+                result = kv.WITHOUT_STEPS[kind](space, getattr(command, kind))
+            case "touch":
+                result = kv.touch(space, command.touch)
+                changed = not isinstance(result, Failed) and result.record is not None
+            case "delete_range":
+                steps = kv.delete_range(space, command.delete_range, self._removed_max())
+                return self._execute_in_steps(self._users(space), steps)
+            case "batch_write":
+                batch = partial(kv.batch_write, space, command.batch_write, self._removed_max())
+                return self._execute_atomic(space, batch)
+            case "txn":
+                transaction = partial(txn.steps, space, command.txn, self._removed_max())
+                return self._execute_atomic(space, transaction, is_long=txn.is_long(command.txn))
+            case _:
+                result = Failed(Reason.INVALID_ARGUMENT)  # no other kind can have an owner
         return self._finish(space, result, changed=changed)
 
     def _removed_max(self) -> int:
@@ -636,7 +655,7 @@ class Machine:
             space.drop_removed()
         if changed or space.changes:
             self.revision = space.revision
-            if space.changes:
+            if space.changes and type(space.state) is not OwnerRows:  # no watch sees an owner's keys
                 self.changes.append((space.revision, space.changes))
         return Answer(self.revision, result)
 
@@ -652,14 +671,6 @@ def _is_empty_lease(answer: Answer) -> bool:
     if not isinstance(result, UserDataResult) or result.kind != "lease_messages":
         return False
     return not getattr(result.response, "seqs", None)
-
-
-def _channel_command(command: cell_pb2.CellCommand) -> Delivery | Confirmation | None:
-    """Returns the typed form of a `deliver` or `confirm` command that was not plain, so that both decoders
-    share one handler."""
-    if command.HasField("confirm"):
-        return Confirmation(command.confirm.source, command.confirm.destination, command.confirm.seq)
-    return plain.delivery(command.deliver) if command.HasField("deliver") else None
 
 
 def _decode_batch(data: bytes) -> command_pb2.CommandBatch | None:

@@ -63,12 +63,15 @@ class Cache:
         if copy is None:
             return None
         copy.want()
-        header = copy.header
-        if header is None or header.revision < request.min_revision:
+        header, kv = copy.header, copy.rows.get(request.key)
+        has_deadline = kv is not None and kv.HasField(
+            "expire_time"
+        )  # no event says when it passes or changes
+        if header is None or header.revision < request.min_revision or has_deadline:
             self._reads["miss"] += 1
             return None
         self._reads["hit"] += 1
-        return kv_pb2.GetResponse(header=header, kv=copy.rows.get(request.key))
+        return kv_pb2.GetResponse(header=header, kv=kv)
 
     async def close(self) -> None:
         """Drops all copies."""

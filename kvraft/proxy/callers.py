@@ -8,8 +8,8 @@ from __future__ import annotations
 
 import asyncio
 import secrets
-from collections.abc import AsyncIterator, Callable, Hashable, Iterator, Mapping, Sequence
-from contextlib import contextmanager, suppress
+from collections.abc import AsyncGenerator, Callable, Hashable, Iterator, Mapping, Sequence
+from contextlib import aclosing, contextmanager, suppress
 from functools import cache, partial
 from typing import Any
 
@@ -18,6 +18,7 @@ from google.protobuf import message_factory
 from google.protobuf.message import Message
 
 from kvraft.api.authorization import LEADER_PROBE_KEY
+from kvraft.api.key_requests import key_owner
 from kvraft.api.limits import REQUEST_BYTES_MAX
 from kvraft.api.operations import carried, operations, rpcs
 from kvraft.client.errors import Unavailable
@@ -124,7 +125,9 @@ class Caller:
         if cells is None or cells.is_idle:
             return None
         method = rpc_methods()[type(request)]
-        if needs_home(method.path) or (method.path.startswith(_AUTH) and type(request) in _command_paths()):
+        if owner_id := key_owner(request):
+            nodes = self._nodes_of(owner_id)
+        elif needs_home(method.path) or (method.path.startswith(_AUTH) and type(request) in _command_paths()):
             nodes = cells.home
         elif (owners := owners_of(method, request)) and not isinstance(request, _OF_MANY_USERS):
             nodes = self._nodes_of(owners[0])
@@ -234,11 +237,11 @@ class Caller:
             if others != 1:
                 self._streams -= 1
 
-    async def stream(self, request: Message, timeout_s: float | None = None) -> AsyncIterator[Message]:
+    async def stream(self, request: Message, timeout_s: float | None = None) -> AsyncGenerator[Message, None]:
         """Yields the responses of a server stream. The first must arrive within `timeout_s`, by default the
         gateway's timeout. Raises KvraftError."""
         method = rpc_methods()[type(request)]
-        route = self.route(path=method.path)
+        route = self.route(owner_id) if (owner_id := key_owner(request)) else self.route(path=method.path)
         pacing = route.failover.with_timeout(timeout_s or route.pool.timeout_s).pacing()
         address = await route.find_address(pacing.left_s * WAIT_SHARE, fails_fast=True)
         endpoint = route.pool.endpoint(address, route.headers)
@@ -309,7 +312,8 @@ class Service(Caller):
         try:
             if (direct := self._at_owner(request)) is not None:
                 return await direct.call(request, timeout_s)
-            if type(request) is kv_pb2.GetRequest:
+            await self._pipeline.level.admit(self._failover, request)
+            if type(request) is kv_pb2.GetRequest and not request.HasField("owner"):
                 if (cached := self._cache.answer(request)) is not None:
                     return cached
                 if not request.min_revision and request.key != LEADER_PROBE_KEY:  # it needs no permission
@@ -320,6 +324,12 @@ class Service(Caller):
             return await self._call_here(request, timeout_s)
         finally:
             self.in_flight -= 1
+
+    async def stream(self, request: Message, timeout_s: float | None = None) -> AsyncGenerator[Message, None]:
+        await self._pipeline.level.admit(self._failover, request)
+        async with aclosing(super().stream(request, timeout_s)) as parts:
+            async for part in parts:
+                yield part
 
     def _at(self, nodes: Nodes) -> Caller:
         if nodes not in self._direct:

@@ -24,7 +24,8 @@ from kvraft.machine.keys import prefix_end
 from kvraft.machine.users.accounts import prekeys
 from kvraft.machine.users.auth import revocations
 from kvraft.machine.users.core import keys
-from kvraft.machine.users.core.rows import find_device, find_user, users_after
+from kvraft.machine.users.core.owned_keys import users_and_owners
+from kvraft.machine.users.core.rows import find_device, find_user
 from kvraft.machine.users.queues import push_feed
 from kvraft.restore import later_access
 from kvraft.restore.later_access import Access, Change
@@ -61,7 +62,7 @@ class LaterChanges:
         """Takes the changes between two states of one history, which may be of any cell. `before` is the
         restored state if `later` continues it. Histories must be added oldest first."""
         tables = before.get(shards.TABLE), later.get(shards.TABLE)
-        for user_id in users_after(shards.served(self._state, shards.COMPLETE), ""):
+        for user_id in users_and_owners(shards.served(self._state, shards.COMPLETE)):
             record = revocations.find(later, user_id)
             if record.ByteSize():
                 self._user_ids[revocations.digest(user_id)] = user_id

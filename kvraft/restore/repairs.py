@@ -15,7 +15,8 @@ from kvraft.machine.machine import BATCH_VERSION, Machine
 from kvraft.machine.results import Failed
 from kvraft.machine.space import KvSpace
 from kvraft.machine.users.auth import revocations
-from kvraft.machine.users.core.rows import users_after
+from kvraft.machine.users.core import owned_keys
+from kvraft.machine.users.core.rows import find_user
 from kvraft.machine.users.core.space import Touched, UserSpace
 from kvraft.machine.work import ENDLESS
 from kvraft.node.writes.refusals import request_error
@@ -32,11 +33,15 @@ def users_in(state: StateReader, erasures: Iterable[Erasure]) -> dict[str, int]:
     for time_ms, _, user in erasures:
         times_ms.setdefault(user, []).append(time_ms)
     found = {}
-    for user_id in users_after(state, "") if times_ms else ():
+    for user_id in owned_keys.users_and_owners(state) if times_ms else ():
         if times := times_ms.get(sha256(user_id.encode()).digest()):
             # If the state has that very erasure, this user is the next owner of the ID.
-            known_ms = revocations.find(state, user_id).erase_time_ms
-            is_reused = revocations.find(state, user_id).reuse_time_ms >= known_ms
+            record = revocations.find(state, user_id)
+            known_ms = record.erase_time_ms
+            if find_user(state, user_id) is None:
+                is_reused = not owned_keys.predate(state, user_id, record.erase_revision)
+            else:
+                is_reused = record.reuse_time_ms >= known_ms
             if later := [each for each in times if each != known_ms or not is_reused]:
                 found[user_id] = min(later)
     return found

@@ -82,7 +82,7 @@ class ClientPort:
         writes, write_quota = Writes(node, headers), self.authority.write_quota
         self.media = MediaServicer(node, headers, media or MediaSettings(), reader_timeout_s=reader_timeout_s)
         servicers: dict[str, object] = {
-            "KvService": KvServicer(node, headers, reader_timeout_s=reader_timeout_s),
+            "KvService": KvServicer(node, headers, router, reader_timeout_s=reader_timeout_s),
             "ClientService": ClientServicer(node, headers),
             "PipelineService": PipelineServicer(node, headers, self.gate, reader_timeout_s=reader_timeout_s),
             "LeaseService": LeaseServicer(node, headers, reader_timeout_s=reader_timeout_s),

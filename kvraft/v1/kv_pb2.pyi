@@ -41,7 +41,7 @@ class KeyValue(_message.Message):
     def __init__(self, key: _Optional[bytes] = ..., value: _Optional[bytes] = ..., create_revision: _Optional[int] = ..., mod_revision: _Optional[int] = ..., version: _Optional[int] = ..., lease_id: _Optional[int] = ..., expire_time: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ...) -> None: ...
 
 class PutRequest(_message.Message):
-    __slots__ = ("key", "value", "return_previous", "lease_id", "request_id", "ttl", "keep_expiry")
+    __slots__ = ("key", "value", "return_previous", "lease_id", "request_id", "ttl", "keep_expiry", "owner")
     KEY_FIELD_NUMBER: _ClassVar[int]
     VALUE_FIELD_NUMBER: _ClassVar[int]
     RETURN_PREVIOUS_FIELD_NUMBER: _ClassVar[int]
@@ -49,6 +49,7 @@ class PutRequest(_message.Message):
     REQUEST_ID_FIELD_NUMBER: _ClassVar[int]
     TTL_FIELD_NUMBER: _ClassVar[int]
     KEEP_EXPIRY_FIELD_NUMBER: _ClassVar[int]
+    OWNER_FIELD_NUMBER: _ClassVar[int]
     key: bytes
     value: bytes
     return_previous: bool
@@ -56,7 +57,8 @@ class PutRequest(_message.Message):
     request_id: _common_pb2.RequestId
     ttl: _duration_pb2.Duration
     keep_expiry: bool
-    def __init__(self, key: _Optional[bytes] = ..., value: _Optional[bytes] = ..., return_previous: _Optional[bool] = ..., lease_id: _Optional[int] = ..., request_id: _Optional[_Union[_common_pb2.RequestId, _Mapping]] = ..., ttl: _Optional[_Union[datetime.timedelta, _duration_pb2.Duration, _Mapping]] = ..., keep_expiry: _Optional[bool] = ...) -> None: ...
+    owner: str
+    def __init__(self, key: _Optional[bytes] = ..., value: _Optional[bytes] = ..., return_previous: _Optional[bool] = ..., lease_id: _Optional[int] = ..., request_id: _Optional[_Union[_common_pb2.RequestId, _Mapping]] = ..., ttl: _Optional[_Union[datetime.timedelta, _duration_pb2.Duration, _Mapping]] = ..., keep_expiry: _Optional[bool] = ..., owner: _Optional[str] = ...) -> None: ...
 
 class PutResponse(_message.Message):
     __slots__ = ("header", "previous")
@@ -67,14 +69,16 @@ class PutResponse(_message.Message):
     def __init__(self, header: _Optional[_Union[_common_pb2.ResponseHeader, _Mapping]] = ..., previous: _Optional[_Union[KeyValue, _Mapping]] = ...) -> None: ...
 
 class GetRequest(_message.Message):
-    __slots__ = ("key", "consistency", "min_revision")
+    __slots__ = ("key", "consistency", "min_revision", "owner")
     KEY_FIELD_NUMBER: _ClassVar[int]
     CONSISTENCY_FIELD_NUMBER: _ClassVar[int]
     MIN_REVISION_FIELD_NUMBER: _ClassVar[int]
+    OWNER_FIELD_NUMBER: _ClassVar[int]
     key: bytes
     consistency: _common_pb2.Consistency
     min_revision: int
-    def __init__(self, key: _Optional[bytes] = ..., consistency: _Optional[_Union[_common_pb2.Consistency, str]] = ..., min_revision: _Optional[int] = ...) -> None: ...
+    owner: str
+    def __init__(self, key: _Optional[bytes] = ..., consistency: _Optional[_Union[_common_pb2.Consistency, str]] = ..., min_revision: _Optional[int] = ..., owner: _Optional[str] = ...) -> None: ...
 
 class GetResponse(_message.Message):
     __slots__ = ("header", "kv")
@@ -85,14 +89,16 @@ class GetResponse(_message.Message):
     def __init__(self, header: _Optional[_Union[_common_pb2.ResponseHeader, _Mapping]] = ..., kv: _Optional[_Union[KeyValue, _Mapping]] = ...) -> None: ...
 
 class DeleteRequest(_message.Message):
-    __slots__ = ("key", "return_previous", "request_id")
+    __slots__ = ("key", "return_previous", "request_id", "owner")
     KEY_FIELD_NUMBER: _ClassVar[int]
     RETURN_PREVIOUS_FIELD_NUMBER: _ClassVar[int]
     REQUEST_ID_FIELD_NUMBER: _ClassVar[int]
+    OWNER_FIELD_NUMBER: _ClassVar[int]
     key: bytes
     return_previous: bool
     request_id: _common_pb2.RequestId
-    def __init__(self, key: _Optional[bytes] = ..., return_previous: _Optional[bool] = ..., request_id: _Optional[_Union[_common_pb2.RequestId, _Mapping]] = ...) -> None: ...
+    owner: str
+    def __init__(self, key: _Optional[bytes] = ..., return_previous: _Optional[bool] = ..., request_id: _Optional[_Union[_common_pb2.RequestId, _Mapping]] = ..., owner: _Optional[str] = ...) -> None: ...
 
 class DeleteResponse(_message.Message):
     __slots__ = ("header", "deleted", "previous")
@@ -115,14 +121,16 @@ class KeyRange(_message.Message):
     def __init__(self, start: _Optional[bytes] = ..., end: _Optional[bytes] = ..., prefix: _Optional[bytes] = ...) -> None: ...
 
 class DeleteRangeRequest(_message.Message):
-    __slots__ = ("range", "limit", "request_id")
+    __slots__ = ("range", "limit", "request_id", "owner")
     RANGE_FIELD_NUMBER: _ClassVar[int]
     LIMIT_FIELD_NUMBER: _ClassVar[int]
     REQUEST_ID_FIELD_NUMBER: _ClassVar[int]
+    OWNER_FIELD_NUMBER: _ClassVar[int]
     range: KeyRange
     limit: int
     request_id: _common_pb2.RequestId
-    def __init__(self, range: _Optional[_Union[KeyRange, _Mapping]] = ..., limit: _Optional[int] = ..., request_id: _Optional[_Union[_common_pb2.RequestId, _Mapping]] = ...) -> None: ...
+    owner: str
+    def __init__(self, range: _Optional[_Union[KeyRange, _Mapping]] = ..., limit: _Optional[int] = ..., request_id: _Optional[_Union[_common_pb2.RequestId, _Mapping]] = ..., owner: _Optional[str] = ...) -> None: ...
 
 class DeleteRangeResponse(_message.Message):
     __slots__ = ("header", "deleted", "more")
@@ -151,7 +159,7 @@ class CompactRevisionsResponse(_message.Message):
     def __init__(self, header: _Optional[_Union[_common_pb2.ResponseHeader, _Mapping]] = ...) -> None: ...
 
 class RangeRequest(_message.Message):
-    __slots__ = ("range", "page_size", "page_token", "reverse", "keys_only", "count_only", "consistency", "min_revision")
+    __slots__ = ("range", "page_size", "page_token", "reverse", "keys_only", "count_only", "consistency", "min_revision", "owner")
     RANGE_FIELD_NUMBER: _ClassVar[int]
     PAGE_SIZE_FIELD_NUMBER: _ClassVar[int]
     PAGE_TOKEN_FIELD_NUMBER: _ClassVar[int]
@@ -160,6 +168,7 @@ class RangeRequest(_message.Message):
     COUNT_ONLY_FIELD_NUMBER: _ClassVar[int]
     CONSISTENCY_FIELD_NUMBER: _ClassVar[int]
     MIN_REVISION_FIELD_NUMBER: _ClassVar[int]
+    OWNER_FIELD_NUMBER: _ClassVar[int]
     range: KeyRange
     page_size: int
     page_token: str
@@ -168,7 +177,8 @@ class RangeRequest(_message.Message):
     count_only: bool
     consistency: _common_pb2.Consistency
     min_revision: int
-    def __init__(self, range: _Optional[_Union[KeyRange, _Mapping]] = ..., page_size: _Optional[int] = ..., page_token: _Optional[str] = ..., reverse: _Optional[bool] = ..., keys_only: _Optional[bool] = ..., count_only: _Optional[bool] = ..., consistency: _Optional[_Union[_common_pb2.Consistency, str]] = ..., min_revision: _Optional[int] = ...) -> None: ...
+    owner: str
+    def __init__(self, range: _Optional[_Union[KeyRange, _Mapping]] = ..., page_size: _Optional[int] = ..., page_token: _Optional[str] = ..., reverse: _Optional[bool] = ..., keys_only: _Optional[bool] = ..., count_only: _Optional[bool] = ..., consistency: _Optional[_Union[_common_pb2.Consistency, str]] = ..., min_revision: _Optional[int] = ..., owner: _Optional[str] = ...) -> None: ...
 
 class RangeResponse(_message.Message):
     __slots__ = ("header", "kvs", "next_page_token", "count")
@@ -183,20 +193,22 @@ class RangeResponse(_message.Message):
     def __init__(self, header: _Optional[_Union[_common_pb2.ResponseHeader, _Mapping]] = ..., kvs: _Optional[_Iterable[_Union[KeyValue, _Mapping]]] = ..., next_page_token: _Optional[str] = ..., count: _Optional[int] = ...) -> None: ...
 
 class StreamRangeRequest(_message.Message):
-    __slots__ = ("range", "limit", "reverse", "keys_only", "consistency", "min_revision")
+    __slots__ = ("range", "limit", "reverse", "keys_only", "consistency", "min_revision", "owner")
     RANGE_FIELD_NUMBER: _ClassVar[int]
     LIMIT_FIELD_NUMBER: _ClassVar[int]
     REVERSE_FIELD_NUMBER: _ClassVar[int]
     KEYS_ONLY_FIELD_NUMBER: _ClassVar[int]
     CONSISTENCY_FIELD_NUMBER: _ClassVar[int]
     MIN_REVISION_FIELD_NUMBER: _ClassVar[int]
+    OWNER_FIELD_NUMBER: _ClassVar[int]
     range: KeyRange
     limit: int
     reverse: bool
     keys_only: bool
     consistency: _common_pb2.Consistency
     min_revision: int
-    def __init__(self, range: _Optional[_Union[KeyRange, _Mapping]] = ..., limit: _Optional[int] = ..., reverse: _Optional[bool] = ..., keys_only: _Optional[bool] = ..., consistency: _Optional[_Union[_common_pb2.Consistency, str]] = ..., min_revision: _Optional[int] = ...) -> None: ...
+    owner: str
+    def __init__(self, range: _Optional[_Union[KeyRange, _Mapping]] = ..., limit: _Optional[int] = ..., reverse: _Optional[bool] = ..., keys_only: _Optional[bool] = ..., consistency: _Optional[_Union[_common_pb2.Consistency, str]] = ..., min_revision: _Optional[int] = ..., owner: _Optional[str] = ...) -> None: ...
 
 class StreamRangeResponse(_message.Message):
     __slots__ = ("header", "kvs", "compact_revision")
@@ -208,8 +220,36 @@ class StreamRangeResponse(_message.Message):
     compact_revision: int
     def __init__(self, header: _Optional[_Union[_common_pb2.ResponseHeader, _Mapping]] = ..., kvs: _Optional[_Iterable[_Union[KeyValue, _Mapping]]] = ..., compact_revision: _Optional[int] = ...) -> None: ...
 
+class ListOwnedKeysRequest(_message.Message):
+    __slots__ = ("range", "page_token", "consistency")
+    RANGE_FIELD_NUMBER: _ClassVar[int]
+    PAGE_TOKEN_FIELD_NUMBER: _ClassVar[int]
+    CONSISTENCY_FIELD_NUMBER: _ClassVar[int]
+    range: KeyRange
+    page_token: str
+    consistency: _common_pb2.Consistency
+    def __init__(self, range: _Optional[_Union[KeyRange, _Mapping]] = ..., page_token: _Optional[str] = ..., consistency: _Optional[_Union[_common_pb2.Consistency, str]] = ...) -> None: ...
+
+class ListOwnedKeysResponse(_message.Message):
+    __slots__ = ("header", "keys", "next_page_token")
+    HEADER_FIELD_NUMBER: _ClassVar[int]
+    KEYS_FIELD_NUMBER: _ClassVar[int]
+    NEXT_PAGE_TOKEN_FIELD_NUMBER: _ClassVar[int]
+    header: _common_pb2.ResponseHeader
+    keys: _containers.RepeatedCompositeFieldContainer[OwnedKey]
+    next_page_token: str
+    def __init__(self, header: _Optional[_Union[_common_pb2.ResponseHeader, _Mapping]] = ..., keys: _Optional[_Iterable[_Union[OwnedKey, _Mapping]]] = ..., next_page_token: _Optional[str] = ...) -> None: ...
+
+class OwnedKey(_message.Message):
+    __slots__ = ("owner", "kv")
+    OWNER_FIELD_NUMBER: _ClassVar[int]
+    KV_FIELD_NUMBER: _ClassVar[int]
+    owner: str
+    kv: KeyValue
+    def __init__(self, owner: _Optional[str] = ..., kv: _Optional[_Union[KeyValue, _Mapping]] = ...) -> None: ...
+
 class CompareAndSetRequest(_message.Message):
-    __slots__ = ("key", "expected_revision", "value", "delete", "lease_id", "request_id", "ttl", "keep_expiry")
+    __slots__ = ("key", "expected_revision", "value", "delete", "lease_id", "request_id", "ttl", "keep_expiry", "owner")
     KEY_FIELD_NUMBER: _ClassVar[int]
     EXPECTED_REVISION_FIELD_NUMBER: _ClassVar[int]
     VALUE_FIELD_NUMBER: _ClassVar[int]
@@ -218,6 +258,7 @@ class CompareAndSetRequest(_message.Message):
     REQUEST_ID_FIELD_NUMBER: _ClassVar[int]
     TTL_FIELD_NUMBER: _ClassVar[int]
     KEEP_EXPIRY_FIELD_NUMBER: _ClassVar[int]
+    OWNER_FIELD_NUMBER: _ClassVar[int]
     key: bytes
     expected_revision: int
     value: bytes
@@ -226,7 +267,8 @@ class CompareAndSetRequest(_message.Message):
     request_id: _common_pb2.RequestId
     ttl: _duration_pb2.Duration
     keep_expiry: bool
-    def __init__(self, key: _Optional[bytes] = ..., expected_revision: _Optional[int] = ..., value: _Optional[bytes] = ..., delete: _Optional[bool] = ..., lease_id: _Optional[int] = ..., request_id: _Optional[_Union[_common_pb2.RequestId, _Mapping]] = ..., ttl: _Optional[_Union[datetime.timedelta, _duration_pb2.Duration, _Mapping]] = ..., keep_expiry: _Optional[bool] = ...) -> None: ...
+    owner: str
+    def __init__(self, key: _Optional[bytes] = ..., expected_revision: _Optional[int] = ..., value: _Optional[bytes] = ..., delete: _Optional[bool] = ..., lease_id: _Optional[int] = ..., request_id: _Optional[_Union[_common_pb2.RequestId, _Mapping]] = ..., ttl: _Optional[_Union[datetime.timedelta, _duration_pb2.Duration, _Mapping]] = ..., keep_expiry: _Optional[bool] = ..., owner: _Optional[str] = ...) -> None: ...
 
 class CompareAndSetResponse(_message.Message):
     __slots__ = ("header", "succeeded", "current")
@@ -239,14 +281,16 @@ class CompareAndSetResponse(_message.Message):
     def __init__(self, header: _Optional[_Union[_common_pb2.ResponseHeader, _Mapping]] = ..., succeeded: _Optional[bool] = ..., current: _Optional[_Union[KeyValue, _Mapping]] = ...) -> None: ...
 
 class TouchRequest(_message.Message):
-    __slots__ = ("key", "ttl", "request_id")
+    __slots__ = ("key", "ttl", "request_id", "owner")
     KEY_FIELD_NUMBER: _ClassVar[int]
     TTL_FIELD_NUMBER: _ClassVar[int]
     REQUEST_ID_FIELD_NUMBER: _ClassVar[int]
+    OWNER_FIELD_NUMBER: _ClassVar[int]
     key: bytes
     ttl: _duration_pb2.Duration
     request_id: _common_pb2.RequestId
-    def __init__(self, key: _Optional[bytes] = ..., ttl: _Optional[_Union[datetime.timedelta, _duration_pb2.Duration, _Mapping]] = ..., request_id: _Optional[_Union[_common_pb2.RequestId, _Mapping]] = ...) -> None: ...
+    owner: str
+    def __init__(self, key: _Optional[bytes] = ..., ttl: _Optional[_Union[datetime.timedelta, _duration_pb2.Duration, _Mapping]] = ..., request_id: _Optional[_Union[_common_pb2.RequestId, _Mapping]] = ..., owner: _Optional[str] = ...) -> None: ...
 
 class TouchResponse(_message.Message):
     __slots__ = ("header", "kv")
@@ -257,16 +301,18 @@ class TouchResponse(_message.Message):
     def __init__(self, header: _Optional[_Union[_common_pb2.ResponseHeader, _Mapping]] = ..., kv: _Optional[_Union[KeyValue, _Mapping]] = ...) -> None: ...
 
 class IncrementRequest(_message.Message):
-    __slots__ = ("key", "delta", "ttl", "request_id")
+    __slots__ = ("key", "delta", "ttl", "request_id", "owner")
     KEY_FIELD_NUMBER: _ClassVar[int]
     DELTA_FIELD_NUMBER: _ClassVar[int]
     TTL_FIELD_NUMBER: _ClassVar[int]
     REQUEST_ID_FIELD_NUMBER: _ClassVar[int]
+    OWNER_FIELD_NUMBER: _ClassVar[int]
     key: bytes
     delta: int
     ttl: _duration_pb2.Duration
     request_id: _common_pb2.RequestId
-    def __init__(self, key: _Optional[bytes] = ..., delta: _Optional[int] = ..., ttl: _Optional[_Union[datetime.timedelta, _duration_pb2.Duration, _Mapping]] = ..., request_id: _Optional[_Union[_common_pb2.RequestId, _Mapping]] = ...) -> None: ...
+    owner: str
+    def __init__(self, key: _Optional[bytes] = ..., delta: _Optional[int] = ..., ttl: _Optional[_Union[datetime.timedelta, _duration_pb2.Duration, _Mapping]] = ..., request_id: _Optional[_Union[_common_pb2.RequestId, _Mapping]] = ..., owner: _Optional[str] = ...) -> None: ...
 
 class IncrementResponse(_message.Message):
     __slots__ = ("header", "value", "expire_time")
@@ -307,12 +353,14 @@ class DeleteOperation(_message.Message):
     def __init__(self, key: _Optional[bytes] = ...) -> None: ...
 
 class BatchWriteRequest(_message.Message):
-    __slots__ = ("operations", "request_id")
+    __slots__ = ("operations", "request_id", "owner")
     OPERATIONS_FIELD_NUMBER: _ClassVar[int]
     REQUEST_ID_FIELD_NUMBER: _ClassVar[int]
+    OWNER_FIELD_NUMBER: _ClassVar[int]
     operations: _containers.RepeatedCompositeFieldContainer[WriteOperation]
     request_id: _common_pb2.RequestId
-    def __init__(self, operations: _Optional[_Iterable[_Union[WriteOperation, _Mapping]]] = ..., request_id: _Optional[_Union[_common_pb2.RequestId, _Mapping]] = ...) -> None: ...
+    owner: str
+    def __init__(self, operations: _Optional[_Iterable[_Union[WriteOperation, _Mapping]]] = ..., request_id: _Optional[_Union[_common_pb2.RequestId, _Mapping]] = ..., owner: _Optional[str] = ...) -> None: ...
 
 class BatchWriteResponse(_message.Message):
     __slots__ = ("header", "existed")
@@ -323,16 +371,18 @@ class BatchWriteResponse(_message.Message):
     def __init__(self, header: _Optional[_Union[_common_pb2.ResponseHeader, _Mapping]] = ..., existed: _Optional[_Iterable[bool]] = ...) -> None: ...
 
 class TxnRequest(_message.Message):
-    __slots__ = ("compares", "success", "failure", "request_id")
+    __slots__ = ("compares", "success", "failure", "request_id", "owner")
     COMPARES_FIELD_NUMBER: _ClassVar[int]
     SUCCESS_FIELD_NUMBER: _ClassVar[int]
     FAILURE_FIELD_NUMBER: _ClassVar[int]
     REQUEST_ID_FIELD_NUMBER: _ClassVar[int]
+    OWNER_FIELD_NUMBER: _ClassVar[int]
     compares: _containers.RepeatedCompositeFieldContainer[Compare]
     success: _containers.RepeatedCompositeFieldContainer[TxnOperation]
     failure: _containers.RepeatedCompositeFieldContainer[TxnOperation]
     request_id: _common_pb2.RequestId
-    def __init__(self, compares: _Optional[_Iterable[_Union[Compare, _Mapping]]] = ..., success: _Optional[_Iterable[_Union[TxnOperation, _Mapping]]] = ..., failure: _Optional[_Iterable[_Union[TxnOperation, _Mapping]]] = ..., request_id: _Optional[_Union[_common_pb2.RequestId, _Mapping]] = ...) -> None: ...
+    owner: str
+    def __init__(self, compares: _Optional[_Iterable[_Union[Compare, _Mapping]]] = ..., success: _Optional[_Iterable[_Union[TxnOperation, _Mapping]]] = ..., failure: _Optional[_Iterable[_Union[TxnOperation, _Mapping]]] = ..., request_id: _Optional[_Union[_common_pb2.RequestId, _Mapping]] = ..., owner: _Optional[str] = ...) -> None: ...
 
 class Compare(_message.Message):
     __slots__ = ("key", "range", "relation", "value", "version", "create_revision", "mod_revision", "lease_id", "exists")

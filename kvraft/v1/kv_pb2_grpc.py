@@ -46,6 +46,11 @@ class KvServiceStub:
                 request_serializer=kvraft_dot_v1_dot_kv__pb2.StreamRangeRequest.SerializeToString,
                 response_deserializer=kvraft_dot_v1_dot_kv__pb2.StreamRangeResponse.FromString,
                 _registered_method=True)
+        self.ListOwnedKeys = channel.unary_unary(
+                '/kvraft.v1.KvService/ListOwnedKeys',
+                request_serializer=kvraft_dot_v1_dot_kv__pb2.ListOwnedKeysRequest.SerializeToString,
+                response_deserializer=kvraft_dot_v1_dot_kv__pb2.ListOwnedKeysResponse.FromString,
+                _registered_method=True)
         self.CompareAndSet = channel.unary_unary(
                 '/kvraft.v1.KvService/CompareAndSet',
                 request_serializer=kvraft_dot_v1_dot_kv__pb2.CompareAndSetRequest.SerializeToString,
@@ -126,6 +131,14 @@ class KvServiceServicer:
         """Reads a whole range at one revision, as a stream of pages. The first page is sent even if it is
         empty. A page holds up to 100 keys or 256 KiB, and must be read within 30 s. A node holds up to
         256 read snapshots for streams, counts, exports and checks, and then returns OVERLOADED.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def ListOwnedKeys(self, request, context):
+        """Reads one page of the keys of all owners, such as for an export. An owner's keys are consecutive
+        and ascending. It needs read access to all users. Each page has its own revision.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -224,6 +237,11 @@ def add_KvServiceServicer_to_server(servicer, server):
                     servicer.StreamRange,
                     request_deserializer=kvraft_dot_v1_dot_kv__pb2.StreamRangeRequest.FromString,
                     response_serializer=kvraft_dot_v1_dot_kv__pb2.StreamRangeResponse.SerializeToString,
+            ),
+            'ListOwnedKeys': grpc.unary_unary_rpc_method_handler(
+                    servicer.ListOwnedKeys,
+                    request_deserializer=kvraft_dot_v1_dot_kv__pb2.ListOwnedKeysRequest.FromString,
+                    response_serializer=kvraft_dot_v1_dot_kv__pb2.ListOwnedKeysResponse.SerializeToString,
             ),
             'CompareAndSet': grpc.unary_unary_rpc_method_handler(
                     servicer.CompareAndSet,
@@ -424,6 +442,33 @@ class KvService:
             '/kvraft.v1.KvService/StreamRange',
             kvraft_dot_v1_dot_kv__pb2.StreamRangeRequest.SerializeToString,
             kvraft_dot_v1_dot_kv__pb2.StreamRangeResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def ListOwnedKeys(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/kvraft.v1.KvService/ListOwnedKeys',
+            kvraft_dot_v1_dot_kv__pb2.ListOwnedKeysRequest.SerializeToString,
+            kvraft_dot_v1_dot_kv__pb2.ListOwnedKeysResponse.FromString,
             options,
             channel_credentials,
             insecure,

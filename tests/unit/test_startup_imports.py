@@ -37,8 +37,8 @@ NOT_IN_A_GATEWAY = ("lmdb", "kvraft.machine.machine", "kvraft.peers", "kvraft.rp
 @pytest.mark.parametrize(
     ("entries", "unwanted", "budget"),
     [
-        (["kvraft.server.main"], NOT_IN_A_NODE, 733),
-        (["kvraft.gateway.app", "kvraft.proxy.web_server"], NOT_IN_A_GATEWAY, 246),
+        (["kvraft.server.main"], NOT_IN_A_NODE, 736),
+        (["kvraft.gateway.app", "kvraft.proxy.web_server"], NOT_IN_A_GATEWAY, 248),
     ],
     ids=["node", "gateway"],
 )

@@ -204,6 +204,15 @@ async def delete_ranges(cell: Cell) -> None:
     await cell.write([{"delete_range": {"range": ALL}}] * limits.BATCH_COMMANDS_MAX)
 
 
+@many_keys.case("ListOwnedKeys")
+async def owned_keys(cell: Cell) -> None:
+    """A full page in which each key has another owner, and so needs its own seek."""
+    await cell.write(
+        [{"put": {"key": b"k", "owner": f"owner{each}"}} for each in range(limits.PAGE_SIZE_MAX)]
+    )
+    await cell.call("ListOwnedKeys")
+
+
 many_keys.call("DeleteRange", DESTROYS, range=ALL)
 many_keys.call("CompactState", DESTROYS)
 many_keys.call("ForceRewrite", DESTROYS)

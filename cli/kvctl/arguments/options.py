@@ -27,6 +27,9 @@ ignore_field_option = click.option(
 KEY_TTL = seconds(0.001, KEY_TTL_MS_MAX // 1_000)
 key_ttl_option = partial(click.option, "--ttl", "ttl_s", type=KEY_TTL)
 lease_id_option = partial(click.option, "--lease", "lease_id", type=POSITIVE, metavar="ID")
+owner_option = click.option(
+    "--owner", metavar="ID", help="Use the keys of this owner, instead of those without one."
+)
 through_option = partial(click.option, "--through", "through_revision", type=POSITIVE, metavar="REVISION")
 wait_option = partial(click.option, "--wait", "wait_s", type=seconds(), default=0.0)
 

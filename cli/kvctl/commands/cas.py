@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, NoReturn
 import click
 
 from kvctl.arguments.encoding import from_typed, to_cell
-from kvctl.arguments.options import check_one_expiry, key_ttl_option, lease_id_option
+from kvctl.arguments.options import check_one_expiry, key_ttl_option, lease_id_option, owner_option
 from kvctl.arguments.parameters import BYTES, REVISION
 from kvctl.cluster.connection import connect
 from kvctl.failure import exit_false
@@ -37,6 +37,7 @@ if TYPE_CHECKING:
 @click.option(
     "--keep-expiry", "--keep-lease", is_flag=True, help="Keep the key's deadline or lease, if it has one."
 )
+@owner_option
 @pass_settings
 def cas(
     settings: Settings,
@@ -49,6 +50,7 @@ def cas(
     lease_id: int | None,
     ttl_s: float | None,
     keep_expiry: bool,
+    owner: str | None,
 ) -> None:
     """Compare-and-swap: write a key only if it is unchanged.
 
@@ -76,11 +78,11 @@ def cas(
         raise click.UsageError("no value: stdin is empty; specify VALUE, --file or --delete")
     with connect(settings) as client:
         if stored is None:
-            result = client.kv.compare_and_delete(name, expected_revision=expect)
+            result = client.kv.compare_and_delete(name, expected_revision=expect, owner=owner)
         else:
             keeps_deadline = False
             if lease_id is None and ttl_s is None:
-                lease_id, keeps_deadline = _expiry_to_keep(client, name, expect, may_keep=keep_expiry)
+                lease_id, keeps_deadline = _expiry_to_keep(client, name, owner, expect, may_keep=keep_expiry)
             result = client.kv.compare_and_set(
                 name,
                 stored,
@@ -88,6 +90,7 @@ def cas(
                 lease_id=lease_id or 0,
                 ttl_s=ttl_s,
                 keep_expiry=keeps_deadline,
+                owner=owner,
             )
     if result.succeeded:
         show(settings, result, f"revision {result.header.revision}")
@@ -105,13 +108,15 @@ def _exit_changed(settings: Settings, key: bytes, expect: int, current: KeyValue
     )
 
 
-def _expiry_to_keep(client: SyncClient, key: bytes, revision: int, *, may_keep: bool) -> tuple[int, bool]:
+def _expiry_to_keep(
+    client: SyncClient, key: bytes, owner: str | None, revision: int, *, may_keep: bool
+) -> tuple[int, bool]:
     """Returns the lease (or 0) of a key that is at this revision, and whether it has a deadline. Raises
     UsageError if the caller has not said what becomes of them."""
     from kvraft.client import PermissionDenied
 
     try:
-        current = client.kv.get(key).kv if revision else None
+        current = client.kv.get(key, owner=owner).kv if revision else None
     except PermissionDenied as error:
         error.add_note("The key's lease is unknown. Specify --lease ID, or --lease 0 for none.")
         raise

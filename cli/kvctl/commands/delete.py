@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING
 import click
 
 from kvctl.arguments.encoding import from_typed, to_cell
+from kvctl.arguments.options import owner_option
 from kvctl.arguments.parameters import BYTES
 from kvctl.cluster.connection import connect, mark_partial
 from kvctl.exit_codes import ExitCode
@@ -43,9 +44,16 @@ _PREFIX_IS_KEY = "\0"
     help="Delete the keys from START (inclusive) to END (exclusive). An empty END means no upper bound.",
 )
 @click.option("--yes", is_flag=True, help="Delete a range without asking for confirmation.")
+@owner_option
 @pass_settings
 def delete(
-    settings: Settings, *, key: str | None, prefix: str | None, start_end: tuple[str, str] | None, yes: bool
+    settings: Settings,
+    *,
+    key: str | None,
+    prefix: str | None,
+    start_end: tuple[str, str] | None,
+    yes: bool,
+    owner: str | None,
 ) -> None:
     """Delete a key or a range of keys.
 
@@ -65,7 +73,7 @@ def delete(
     if [key, prefix, start_end].count(None) != 2:
         raise click.UsageError("specify exactly one of KEY, --prefix PREFIX and --range START END")
     if key is not None:
-        _delete_key(settings, from_typed(key, hexadecimal=settings.hex))
+        _delete_key(settings, from_typed(key, hexadecimal=settings.hex), owner)
         return
 
     from kvraft.client import KeyRange
@@ -78,13 +86,14 @@ def delete(
     ask = sys.stdin.isatty() and not yes
     if keys == KeyRange() and not (ask or yes):
         # As an unset variable of a script would make it.
-        raise click.UsageError("this would delete every key in the cluster; pass --yes to confirm")
-    _delete_range(settings, keys, ask=ask)
+        whose = "in the cluster" if owner is None else f"of {owner!r}"
+        raise click.UsageError(f"this would delete every key {whose}; pass --yes to confirm")
+    _delete_range(settings, keys, owner, ask=ask)
 
 
-def _delete_key(settings: Settings, key: bytes) -> None:
+def _delete_key(settings: Settings, key: bytes, owner: str | None) -> None:
     with connect(settings) as client:
-        result = client.kv.delete(key)
+        result = client.kv.delete(key, owner=owner)
     answer = {"header": result.header, "deleted": int(result.deleted)}
     if result.deleted:
         show(settings, answer, f"deleted 1 key, revision {result.header.revision}")
@@ -93,17 +102,17 @@ def _delete_key(settings: Settings, key: bytes) -> None:
         exit_false(settings, f"{to_cell(key, hexadecimal=settings.hex)} does not exist", reason="NOT_FOUND")
 
 
-def _delete_range(settings: Settings, keys: KeyRange, *, ask: bool) -> None:
+def _delete_range(settings: Settings, keys: KeyRange, owner: str | None, *, ask: bool) -> None:
     from kvraft.client import KvraftError
 
     deleted = 0
     with connect(settings, register=True) as client:
         if ask:
-            _confirm(client, keys)
-        with bar("deleting", lambda: client.kv.count(keys).count) as tell:
+            _confirm(client, keys, owner)
+        with bar("deleting", lambda: client.kv.count(keys, owner=owner).count) as tell:
             while True:
                 try:
-                    result = client.kv.delete_range(keys)
+                    result = client.kv.delete_range(keys, owner=owner)
                 except KvraftError as error:
                     if deleted:
                         mark_partial(error)
@@ -117,7 +126,7 @@ def _delete_range(settings: Settings, keys: KeyRange, *, ask: bool) -> None:
     show(settings, answer, f"deleted {deleted:,} keys, revision {result.header.revision}")
 
 
-def _confirm(client: SyncClient, keys: KeyRange) -> None:
-    count = client.kv.count(keys).count
+def _confirm(client: SyncClient, keys: KeyRange, owner: str | None) -> None:
+    count = client.kv.count(keys, owner=owner).count
     if not confirm(f"Delete {count:,} keys?"):
         raise Failure("nothing was deleted", exit_code=ExitCode.USAGE, reason="NOT_CONFIRMED")

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import sys
+from collections.abc import Iterator
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -10,17 +11,19 @@ import click
 
 from kvctl.arguments.consistency import consistency_option
 from kvctl.arguments.encoding import from_typed
+from kvctl.arguments.options import owner_option
 from kvctl.arguments.parameters import BYTES
 from kvctl.cluster.connection import connect
 from kvctl.import_export.key_lines import render
 from kvctl.input_output import OUTPUT
-from kvctl.printing.output import print_note
+from kvctl.printing.output import print_note, warn
 from kvctl.printing.progress import bar
 from kvctl.process.files import STDOUT, open_output
 from kvctl.settings import Command, Settings, pass_settings
+from kvraft.api.limits import OWNED_KEY_BYTES_MAX
 
 if TYPE_CHECKING:
-    from kvraft.client import Consistency, KeyValue, SyncClient
+    from kvraft.client import Consistency, KeyRange, KeyValue, SyncClient
 
 TOLD_KEYS = 1_000
 """The bar moves after so many."""
@@ -37,13 +40,19 @@ TOLD_KEYS = 1_000
     help="Output file, compressed if its name ends in .gz (default: stdout).",
 )
 @consistency_option
+@owner_option
 @pass_settings
-def export(settings: Settings, *, prefix: str, file: Path | None, consistency: Consistency) -> None:
+def export(
+    settings: Settings, *, prefix: str, file: Path | None, consistency: Consistency, owner: str | None
+) -> None:
     """Export keys and values as JSON Lines.
 
     Writes a snapshot at one revision for 'kvctl import'. Data that is not UTF-8 is base64-encoded. The output
     file appears only when complete. A key has its deadline as expire_time, or the remaining time of its lease
     as ttl_s.
+
+    The keys of all owners follow, each with its owner. They are not part of the snapshot, and need read
+    access to all users.
 
     \b
     kvctl export -f keys.jsonl.gz
@@ -55,7 +64,7 @@ def export(settings: Settings, *, prefix: str, file: Path | None, consistency: C
     keys = KeyRange.prefix(from_typed(prefix, hexadecimal=settings.hex))
 
     def total() -> int:
-        return client.kv.count(keys, consistency=consistency).count
+        return client.kv.count(keys, consistency=consistency, owner=owner).count
 
     count = 0
     ttls_s: dict[int, float] = {}
@@ -65,15 +74,35 @@ def export(settings: Settings, *, prefix: str, file: Path | None, consistency: C
         open_output(file) as out,
         bar("exporting", total, is_hidden=hidden) as tell,
     ):
-        for kv in client.kv.stream_range(keys, consistency=consistency):
+        for key_owner, kv in _keys(client, keys, owner, consistency):
             if kv.lease_id and kv.lease_id not in ttls_s:
                 ttls_s[kv.lease_id] = _remaining_s(client, kv, consistency)
-            out.write(render(kv, ttls_s.get(kv.lease_id)))
+            out.write(render(kv, ttls_s.get(kv.lease_id), key_owner))
             count += 1
             if count % TOLD_KEYS == 0:
                 tell(count, f"{count:,} keys")
     if file is not None:
         print_note(f"{count:,} keys")
+
+
+def _keys(
+    client: SyncClient, keys: KeyRange, owner: str | None, consistency: Consistency
+) -> Iterator[tuple[str | None, KeyValue]]:
+    """Yields the keys of one owner, or else all keys, each after its owner. Raises KvraftError."""
+    from kvraft.client import LINEARIZABLE, STALE, KvraftError, PermissionDenied
+
+    for kv in client.kv.stream_range(keys, consistency=consistency, owner=owner):
+        yield owner, kv
+    if owner is not None or len(keys.start) > OWNED_KEY_BYTES_MAX:
+        return
+    try:
+        # Revisions belong to one cell, so a minimum is replaced with the strongest level.
+        yield from client.kv.owned_keys(keys, consistency=STALE if consistency is STALE else LINEARIZABLE)
+    except PermissionDenied:
+        warn("keys with an owner were not exported, because that needs the permission read:users:")
+    except KvraftError as error:
+        if error.reason not in ("FEATURE_LEVEL", "UNIMPLEMENTED"):  # an older cluster has no such keys
+            raise
 
 
 def _remaining_s(client: SyncClient, kv: KeyValue, consistency: Consistency) -> float:

@@ -10,6 +10,7 @@ import click
 
 from kvctl.arguments.consistency import consistency_option
 from kvctl.arguments.encoding import from_typed, is_text, to_cell, to_text
+from kvctl.arguments.options import owner_option
 from kvctl.arguments.parameters import BYTES
 from kvctl.cluster.connection import connect
 from kvctl.failure import exit_false
@@ -47,6 +48,7 @@ _EXPIRY: Columns[tuple[KeyValue, int]] = {"EXPIRES": lambda row: row[0].expire_t
 )
 @click.option("--raw", is_flag=True, help="Write the exact bytes to stdout, without a newline.")
 @consistency_option
+@owner_option
 @pass_settings
 def get(
     settings: Settings,
@@ -56,6 +58,7 @@ def get(
     to_file: Path | None,
     raw: bool,
     consistency: Consistency,
+    owner: str | None,
 ) -> None:
     """Print the value of a key.
 
@@ -76,7 +79,7 @@ def get(
         raise click.UsageError(f"{option} cannot be combined with --metadata or -o json")
     wanted = from_typed(key, hexadecimal=settings.hex)
     with connect(settings) as client:
-        result = client.kv.get(wanted, consistency=consistency)
+        result = client.kv.get(wanted, consistency=consistency, owner=owner)
     if result.kv is None:
         show(settings, result)
         exit_false(

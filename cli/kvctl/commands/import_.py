@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 import time
-from collections.abc import Iterable, Iterator
+from collections import defaultdict
+from collections.abc import Iterable, Iterator, Mapping
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import AbstractContextManager
 from dataclasses import asdict, dataclass
 from importlib.util import find_spec
@@ -29,9 +31,10 @@ from kvraft.api.limits import KEY_TTL_MS_MAX
 from kvraft.tls.files import TlsError, TlsFiles, WatchedFiles
 
 if TYPE_CHECKING:
-    from kvraft.client import SyncClient
+    from kvraft.client import Put, SyncClient
 
 TTL_S_MAX = KEY_TTL_MS_MAX // 1_000
+OWNERS_AT_ONCE = 32
 BATCH_KEYS = 500
 BATCH_BYTES = 1 << 20
 """A batch ends with the key that reaches it."""
@@ -110,8 +113,8 @@ def import_(
     authenticate, and use etcds:// or rediss:// for TLS. Each key keeps its deadline, and one that has
     expired is left out. etcd is read at one revision, and a Redis Cluster from all of its shards.
 
-    Keys are written in atomic batches of up to 500. Existing keys are overwritten and none are deleted, so an
-    import is safe to repeat. An interrupted import prints how to resume.
+    Keys are written in atomic batches of up to 500, one for each owner. Existing keys are overwritten and
+    none are deleted, so an import is safe to repeat. An interrupted import prints how to resume.
 
     \b
     kvctl import keys.jsonl.gz --dry-run
@@ -177,19 +180,32 @@ def _open(name: str, options: Options) -> AbstractContextManager[Source]:
 def _store(client: SyncClient | None, batch: _Batch, counts: Counts) -> None:
     from kvraft.client import Put
 
-    now_s, puts = time.time(), list[Put]()
+    now_s, by_owner = time.time(), defaultdict[str | None, list[Put]](list)
     for each in batch.records:
         ttl_s = None if each.deadline_s is None else min(each.deadline_s - now_s, TTL_S_MAX)
         if ttl_s is None or ttl_s >= 0.001:
-            puts.append(Put(each.key, each.value, ttl_s=ttl_s))
-    if client is not None and puts:
-        client.kv.batch_write(puts)
+            by_owner[each.owner].append(Put(each.key, each.value, ttl_s=ttl_s))
+    if client is not None:
+        _write(client, by_owner)
+    puts = [put for of_owner in by_owner.values() for put in of_owner]
     counts.lines = batch.last
     counts.stored += len(puts)
     counts.leased += sum(each.is_leased for each in batch.records)
     counts.expiring += sum(each.ttl_s is not None for each in puts)
     counts.expired += len(batch.records) - len(puts)
     counts.skipped += batch.skipped
+
+
+def _write(client: SyncClient, by_owner: Mapping[str | None, list[Put]]) -> None:
+    """Writes one atomic batch for each owner. Most owners have few keys, so those run concurrently."""
+
+    def write(owner: str | None) -> None:
+        client.kv.batch_write(by_owner[owner], owner=owner)
+
+    if None in by_owner:
+        write(None)
+    with ThreadPoolExecutor(OWNERS_AT_ONCE) as threads:
+        list(threads.map(write, filter(None, by_owner)))
 
 
 def _limit_ttls(items: Iterable[Item], policy: str) -> Iterator[Item]:

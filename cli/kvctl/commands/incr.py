@@ -5,7 +5,7 @@ from __future__ import annotations
 import click
 
 from kvctl.arguments.encoding import from_typed
-from kvctl.arguments.options import key_ttl_option
+from kvctl.arguments.options import key_ttl_option, owner_option
 from kvctl.arguments.parameters import BYTES
 from kvctl.cluster.connection import connect
 from kvctl.printing.output import show
@@ -23,8 +23,9 @@ from kvctl.settings import Command, Settings, pass_settings
     help="Number to add, which may be negative (default: 1).",
 )
 @key_ttl_option(help="If this creates the counter, delete it after this time, such as 1m.")
+@owner_option
 @pass_settings
-def incr(settings: Settings, *, key: str, delta: int, ttl_s: float | None) -> None:
+def incr(settings: Settings, *, key: str, delta: int, ttl_s: float | None, owner: str | None) -> None:
     """Add to a counter, and print the sum.
 
     A counter is a key whose value is a signed 64-bit number in decimal. A missing key counts as 0.
@@ -35,5 +36,7 @@ def incr(settings: Settings, *, key: str, delta: int, ttl_s: float | None) -> No
     kvctl incr logins/alice --ttl 1m
     """
     with connect(settings) as client:
-        result = client.kv.increment(from_typed(key, hexadecimal=settings.hex), delta, ttl_s=ttl_s)
+        result = client.kv.increment(
+            from_typed(key, hexadecimal=settings.hex), delta, ttl_s=ttl_s, owner=owner
+        )
     show(settings, result, str(result.value))

@@ -4,12 +4,14 @@ from __future__ import annotations
 
 import shutil
 import sys
+from functools import partial
 from typing import TYPE_CHECKING
 
 import click
 
 from kvctl.arguments.consistency import consistency_option
 from kvctl.arguments.encoding import from_typed, to_cell
+from kvctl.arguments.options import owner_option
 from kvctl.arguments.parameters import BYTES, POSITIVE
 from kvctl.cluster.connection import connect
 from kvctl.printing.output import show, show_each
@@ -39,6 +41,7 @@ if TYPE_CHECKING:
 )
 @click.option("--page-token", metavar="TOKEN", help="Continue from the token printed with the previous page.")
 @consistency_option
+@owner_option
 @pass_settings
 def list_(
     settings: Settings,
@@ -53,6 +56,7 @@ def list_(
     page_size: int | None,
     page_token: str | None,
     consistency: Consistency,
+    owner: str | None,
 ) -> None:
     """List keys and values, optionally by prefix or range.
 
@@ -70,18 +74,12 @@ def list_(
     """
     keys = _key_range(settings, prefix, start, end)
     paged = page_size is not None or page_token is not None
-    if count and (paged or limit or reverse or keys_only):
-        raise click.UsageError("--count cannot be combined with other listing options")
-    if paged and limit:
-        raise click.UsageError("--limit cannot be combined with pagination; use --page-size")
+    _check_options(count=count, paged=paged, limit=limit, is_shaped=reverse or keys_only)
     without = ("value",) if keys_only else ()
-
-    def line(kv: KeyValue) -> str:
-        return _line(kv, settings, keys_only=keys_only)
-
+    line = partial(_line, settings=settings, keys_only=keys_only)
     with connect(settings) as client:
         if count:
-            counted = client.kv.count(keys, consistency=consistency)
+            counted = client.kv.count(keys, consistency=consistency, owner=owner)
             show(settings, counted, str(counted.count))
         elif paged:
             page = client.kv.range(
@@ -91,14 +89,27 @@ def list_(
                 reverse=reverse,
                 keys_only=keys_only,
                 consistency=consistency,
+                owner=owner,
             )
             more = [f"next page: --page-token {page.next_page_token}"] if page.next_page_token else []
             show(settings, page, *map(line, page.kvs), notes=more, without=without)
         else:
             kvs = client.kv.stream_range(
-                keys, limit=limit or 0, reverse=reverse, keys_only=keys_only, consistency=consistency
+                keys,
+                limit=limit or 0,
+                reverse=reverse,
+                keys_only=keys_only,
+                consistency=consistency,
+                owner=owner,
             )
             show_each(settings, kvs, line, without=without)
+
+
+def _check_options(*, count: bool, paged: bool, limit: int | None, is_shaped: bool) -> None:
+    if count and (paged or limit or is_shaped):
+        raise click.UsageError("--count cannot be combined with other listing options")
+    if paged and limit:
+        raise click.UsageError("--limit cannot be combined with pagination; use --page-size")
 
 
 def _key_range(settings: Settings, prefix: str | None, start: str | None, end: str | None) -> KeyRange:

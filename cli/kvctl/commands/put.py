@@ -7,7 +7,7 @@ from pathlib import Path
 import click
 
 from kvctl.arguments.encoding import from_typed, to_cell
-from kvctl.arguments.options import check_one_expiry, key_ttl_option, lease_id_option
+from kvctl.arguments.options import check_one_expiry, key_ttl_option, lease_id_option, owner_option
 from kvctl.arguments.parameters import BYTES
 from kvctl.cluster.connection import connect
 from kvctl.input_output import value_file_option, value_of
@@ -25,6 +25,7 @@ from kvctl.settings import Command, Settings, pass_settings
 )
 @key_ttl_option(help="Delete the key after this time, such as 30m.")
 @click.option("--keep-expiry", is_flag=True, help="Keep the key's deadline or lease. The key must exist.")
+@owner_option
 @pass_settings
 def put(
     settings: Settings,
@@ -36,6 +37,7 @@ def put(
     lease_id: int | None,
     ttl_s: float | None,
     keep_expiry: bool,
+    owner: str | None,
 ) -> None:
     """Store a value under a key.
 
@@ -60,6 +62,7 @@ def put(
             lease_id=lease_id or 0,
             ttl_s=ttl_s,
             keep_expiry=keep_expiry,
+            owner=owner,
         )
     stored_at = f"revision {result.header.revision}"
     if not print_previous:

@@ -6,6 +6,7 @@ import sys
 
 import click
 
+from kvctl.arguments.options import owner_option
 from kvctl.cluster.connection import connect
 from kvctl.exit_codes import ExitCode
 from kvctl.printing.output import Table, print_note, show
@@ -17,8 +18,9 @@ from kvraft.api import text_files
 @click.option(
     "--json", "as_document", is_flag=True, help="Read the transaction as a JSON document instead of text."
 )
+@owner_option
 @pass_settings
-def txn(settings: Settings, *, as_document: bool) -> None:
+def txn(settings: Settings, *, as_document: bool, owner: str | None) -> None:
     """Run an atomic transaction from stdin.
 
     The input has three blocks separated by blank lines: comparisons, requests to run if all comparisons
@@ -56,7 +58,9 @@ def txn(settings: Settings, *, as_document: bool) -> None:
             "second blank line, or put a get into the success branch"
         )
     with connect(settings) as client:
-        result = client.kv.txn(compare=asked.compare, success=asked.success, failure=asked.failure)
+        result = client.kv.txn(
+            compare=asked.compare, success=asked.success, failure=asked.failure, owner=owner
+        )
 
     outcome = "succeeded" if result.succeeded else "the comparisons did not hold"
     rows = list(answer_rows(asked, result, hexadecimal=settings.hex))

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 
 from kvctl.arguments.encoding import printable_json
 from kvctl.import_export.json_lines import BadLineError, Fields
-from kvraft.api.limits import KEY_BYTES_MAX, VALUE_BYTES_MAX
+from kvraft.api.limits import KEY_BYTES_MAX, OWNED_KEY_BYTES_MAX, USER_ID_BYTES_MAX, VALUE_BYTES_MAX
 
 if TYPE_CHECKING:
     from kvraft.client import KeyValue
@@ -19,6 +19,7 @@ _METADATA = ("create_revision", "mod_revision", "version", "lease_id")
 FIELDS = frozenset(
     {
         "expire_time",
+        "owner",
         "ttl_s",
         "type",
         *_METADATA,
@@ -27,9 +28,11 @@ FIELDS = frozenset(
 )
 
 
-def render(kv: KeyValue, ttl_s: float | None) -> bytes:
+def render(kv: KeyValue, ttl_s: float | None, owner: str | None = None) -> bytes:
     """Returns the line of a key. `ttl_s`: the remaining time of its lease."""
     fields: dict[str, Any] = {**_field("key", kv.key), **_field("value", kv.value)}
+    if owner is not None:
+        fields["owner"] = owner
     if kv.lease_id:
         fields |= {"lease_id": kv.lease_id, "ttl_s": ttl_s}
     if kv.expire_time:
@@ -46,16 +49,24 @@ class Record(NamedTuple):
     """When the key expires, as Unix time."""
     is_leased: bool = False
     """Whether the key was attached to a lease whose TTL the input lacks."""
+    owner: str | None = None
 
     def check(self) -> None:
-        """Raises BadLineError if the key or the value exceeds a limit."""
+        """Raises BadLineError if the key, the value or the owner exceeds a limit."""
         key, size = self.key, len(self.value)
-        if not 1 <= len(key) <= KEY_BYTES_MAX:
-            raise BadLineError(f"key {key[:80]!r} has {len(key):,} bytes; 1 to {KEY_BYTES_MAX} are allowed")
+        key_max = KEY_BYTES_MAX if self.owner is None else OWNED_KEY_BYTES_MAX
+        if not 1 <= len(key) <= key_max:
+            raise BadLineError(f"key {key[:80]!r} has {len(key):,} bytes; 1 to {key_max} are allowed")
+        if self.owner is not None and not _is_valid_owner(self.owner):
+            raise BadLineError(f"`owner` must have 1 to {USER_ID_BYTES_MAX} bytes and no control character")
         if size > VALUE_BYTES_MAX:
             raise BadLineError(
                 f"the value of {key[:80]!r} has {size:,} bytes; at most {VALUE_BYTES_MAX:,} are allowed"
             )
+
+
+def _is_valid_owner(owner: str) -> bool:
+    return 1 <= len(owner.encode()) <= USER_ID_BYTES_MAX and min(owner) >= " " and "\x7f" not in owner
 
 
 def deadline_after(ttl_s: float | None) -> float | None:
@@ -83,7 +94,8 @@ def parse(fields: Fields) -> Record:
             f"key {key[:80]!r} has a lease, whose TTL `ls` does not print; use 'kvctl export', or make such "
             "keys permanent with --ignore-field lease_id"
         )
-    return Record(key, data_of(fields, "value"), deadline_s, is_leased)
+    owner = fields.text("owner", "") if "owner" in fields else None
+    return Record(key, data_of(fields, "value"), deadline_s, is_leased, owner)
 
 
 def _is_from_etcdctl(fields: Fields) -> bool:

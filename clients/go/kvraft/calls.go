@@ -55,7 +55,7 @@ func newCall(request, reply any) *call {
 		return nil
 	}
 	found := &call{reply: response, done: make(chan struct{})}
-	if get, ok := request.(*kvraftv1.GetRequest); ok && get.MinRevision == 0 {
+	if get, ok := request.(*kvraftv1.GetRequest); ok && get.MinRevision == 0 && get.Owner == nil {
 		found.key, found.consistency = append([]byte{}, get.Key...), get.Consistency
 		return found
 	}

@@ -21,6 +21,7 @@ import (
 	"crypto/tls"
 	"errors"
 	"strings"
+	"sync/atomic"
 	"time"
 
 	"google.golang.org/grpc"
@@ -68,6 +69,8 @@ type Client struct {
 	nodes    *nodes
 	pipeline *pipeline
 	inboxes  *inboxes
+
+	hasKeyLevel atomic.Bool // the cluster is known to have reached keyLevel
 }
 
 // New creates a client, which connects on first use.
@@ -133,6 +136,9 @@ func (c *Client) Invoke(
 		ctx, cancel = context.WithTimeout(ctx, c.nodes.timeout+waitOf(request))
 		defer cancel()
 	}
+	if err := c.checkLevel(ctx, request); err != nil {
+		return err
+	}
 	request = withOwnKey(request)
 	if batched := newCall(request, reply); batched != nil {
 		return c.pipeline.do(ctx, batched)
@@ -174,5 +180,9 @@ func randomKey() *kvraftv1.RequestId {
 func (c *Client) NewStream(
 	ctx context.Context, description *grpc.StreamDesc, method string, options ...grpc.CallOption,
 ) (grpc.ClientStream, error) {
-	return c.nodes.current().conn.NewStream(ctx, description, method, options...)
+	stream, err := c.nodes.current().conn.NewStream(ctx, description, method, options...)
+	if err != nil || method != kvraftv1.KvService_StreamRange_FullMethodName {
+		return stream, err
+	}
+	return checkedStream{stream, c}, nil
 }

@@ -35,8 +35,8 @@ export function partOf(schema: DescMessage, request: Message): Part | undefined 
   // A pipeline would ignore the wait.
   if (waitOf(request)) return undefined;
   if (schema === GetRequestSchema) {
-    const { key, consistency, minRevision } = request as MessageShape<typeof GetRequestSchema>;
-    return minRevision ? undefined : { key: key.slice(), consistency };
+    const { key, consistency, minRevision, owner } = request as MessageShape<typeof GetRequestSchema>;
+    return minRevision || owner !== undefined ? undefined : { key: key.slice(), consistency };
   }
   const path = COMMAND_PATHS.get(schema.typeName);
   if (!path) return undefined;

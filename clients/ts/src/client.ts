@@ -1,7 +1,8 @@
 import { isIPv4 } from "node:net";
 
-import { create } from "@bufbuild/protobuf";
+import { clone, create, type DescMessage, type MessageInitShape } from "@bufbuild/protobuf";
 import { createClient, type Client as Stub, type Transport } from "@connectrpc/connect";
+import { createAsyncIterable } from "@connectrpc/connect/protocol";
 
 import { partOf } from "./calls.js";
 import { rpcError } from "./errors.js";
@@ -25,6 +26,7 @@ import type { Device } from "./inbox.js";
 import { Inboxes } from "./inboxes.js";
 import { invoke, type Limits, withOwnKey } from "./invoke.js";
 import { Lease } from "./lease.js";
+import { LevelCheck } from "./level.js";
 import { Lock } from "./lock.js";
 import type { Access } from "./node.js";
 import { Nodes } from "./nodes.js";
@@ -54,9 +56,14 @@ export class Client {
   readonly #nodes: Nodes;
   readonly #pipeline: Pipeline;
   readonly #inboxes: Inboxes;
+  readonly #level = new LevelCheck();
   readonly #transport: Transport = {
     unary: async (method, signal, timeoutMs, headers, input) => {
-      const request = withOwnKey(create(method.input, input));
+      let request = withOwnKey(create(method.input, input));
+      if (this.#level.concerns(request)) {
+        request = clone(method.input, request); // the caller may change it meanwhile
+        await this.#level.require(this.#nodes, { signal, timeoutMs });
+      }
       const part = headers ? undefined : partOf(method.input, request);
       const message = await (part
         ? this.#pipeline.do(method, part, { signal, timeoutMs })
@@ -65,6 +72,7 @@ export class Client {
     },
     // Streams use the current node, and do not fail over.
     stream: async (method, signal, timeoutMs, headers, input) => {
+      if (method.name === "StreamRange") input = await this.#checked(method.input, input, { signal, timeoutMs });
       const at = this.#nodes.current;
       const response = await at.transport.stream(method, signal, timeoutMs, headers, input).catch((error: unknown) => {
         throw rpcError(error, at.address);
@@ -147,6 +155,20 @@ export class Client {
    */
   lock(name: string, ttlMs: number, options: { signal?: AbortSignal | undefined } = {}): Promise<Lock> {
     return Lock.take(this, name, ttlMs, options.signal);
+  }
+
+  /** Returns the only request of a server stream, once the level check has passed. */
+  async #checked<I extends DescMessage>(
+    schema: I,
+    input: AsyncIterable<MessageInitShape<I>>,
+    limits: Limits,
+  ): Promise<AsyncIterable<MessageInitShape<I>>> {
+    const requests: MessageInitShape<I>[] = [];
+    for await (const each of input) {
+      if (this.#level.concerns(create(schema, each))) await this.#level.require(this.#nodes, limits);
+      requests.push(each);
+    }
+    return createAsyncIterable(requests);
   }
 
   /** Cancels in-flight calls and disconnects. Release leases and locks first. */

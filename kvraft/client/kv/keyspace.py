@@ -2,9 +2,12 @@
 
 from __future__ import annotations
 
-from collections.abc import AsyncGenerator, Sequence
+from collections.abc import AsyncGenerator, AsyncIterator, Sequence
 from typing import TYPE_CHECKING
 
+from google.protobuf.message import Message
+
+from kvraft.api.key_requests import key_owner
 from kvraft.client.arguments import checked
 from kvraft.client.consistency import LINEARIZABLE, Consistency, consistency_fields
 from kvraft.client.kv.keys import KeyRange
@@ -35,6 +38,7 @@ if TYPE_CHECKING:
 
 _GET = Method("/kvraft.v1.KvService/Get", kv_pb2.GetResponse.FromString)
 _RANGE = Method("/kvraft.v1.KvService/Range", kv_pb2.RangeResponse.FromString)
+_LIST_OWNED_KEYS = Method("/kvraft.v1.KvService/ListOwnedKeys", kv_pb2.ListOwnedKeysResponse.FromString)
 
 EVERY_KEY = KeyRange()
 
@@ -46,6 +50,9 @@ class Kv:
 
     A successful write is durable on a majority of the nodes. Writes are retried until the timeout and
     deduplicated by request ID; after an error, check its `applied` field. Concurrent calls are batched.
+
+    With `owner`, a call uses that owner's own key space, in the cell of the user with that ID. Such keys are
+    at most 400 bytes, and have no leases or watches.
     """
 
     __slots__ = ("_failover", "_pipeline")
@@ -63,6 +70,7 @@ class Kv:
         lease_id: int = 0,
         ttl_s: float | None = None,
         keep_expiry: bool = False,
+        owner: str | None = None,
     ) -> PutResult:
         """Creates or overwrites a key. It is permanent, unless it ends with the lease `lease_id` or expires
         after `ttl_s`. With `keep_expiry`, it keeps its deadline or lease, and must exist. Raises
@@ -74,19 +82,24 @@ class Kv:
             put.return_previous = True
         if lease_id:
             put.lease_id = lease_id
-        if keep_expiry or ttl_s is not None:
+        if keep_expiry or ttl_s is not None or owner is not None:
             check_lifetime(lease_id, ttl_s, keep_expiry)
-            put.MergeFrom(kv_pb2.PutRequest(ttl=ttl_of(ttl_s), keep_expiry=keep_expiry))
+            put.MergeFrom(kv_pb2.PutRequest(ttl=ttl_of(ttl_s), keep_expiry=keep_expiry, owner=owner))
+            await self._prepare(put)
         header, result = await self._pipeline.write(command, "Put")
         previous = KeyValue.of(result.put.previous) if result.put.HasField("previous") else None
         return PutResult(header, previous)
 
-    async def get(self, key: bytes, *, consistency: Consistency = LINEARIZABLE) -> GetResult:
+    async def get(
+        self, key: bytes, *, consistency: Consistency = LINEARIZABLE, owner: str | None = None
+    ) -> GetResult:
         """Reads one key. The result's `kv` is None if the key does not exist."""
         response: kv_pb2.GetResponse | pipeline_pb2.ReadResult
         fields = consistency_fields(consistency)
-        if fields["min_revision"] or (self._failover.near is not None and consistency is not LINEARIZABLE):
-            request = kv_pb2.GetRequest(key=key, **fields)
+        prefers_near = self._failover.near is not None and consistency is not LINEARIZABLE
+        if fields["min_revision"] or prefers_near or owner is not None:
+            request = kv_pb2.GetRequest(key=key, owner=owner, **fields)
+            await self._prepare(request)
             response = await self._failover.call(_GET, request)
             header = Header.of(response.header)
         else:
@@ -94,16 +107,20 @@ class Kv:
         kv = KeyValue.of(response.kv) if response.HasField("kv") else None
         return GetResult(header, kv)
 
-    async def touch(self, key: bytes, *, ttl_s: float) -> TouchResult:
+    async def touch(self, key: bytes, *, ttl_s: float, owner: str | None = None) -> TouchResult:
         """Makes a key expire `ttl_s` from now, and returns it. The result's `kv` is None if the key does not
         exist. Its revisions stay, and watches see no event. Raises FailedPrecondition if it has a lease."""
         from kvraft.client.kv.results import TouchResult
 
-        command = pipeline_pb2.WriteCommand(touch=kv_pb2.TouchRequest(key=key, ttl=ttl_of(ttl_s)))
-        header, result = await self._pipeline.write(command, "Touch")
+        command = pipeline_pb2.WriteCommand(
+            touch=kv_pb2.TouchRequest(key=key, ttl=ttl_of(ttl_s), owner=owner)
+        )
+        header, result = await self._write(command, "Touch")
         return TouchResult.of(result.touch, header)
 
-    async def increment(self, key: bytes, delta: int = 1, *, ttl_s: float | None = None) -> IncrementResult:
+    async def increment(
+        self, key: bytes, delta: int = 1, *, ttl_s: float | None = None, owner: str | None = None
+    ) -> IncrementResult:
         """Adds to a counter, which is a signed 64-bit number in decimal, and returns the sum. A missing key
         counts as 0, and gets `ttl_s`. Raises FailedPrecondition for another value or an overflow."""
         from kvraft.client.kv.results import IncrementResult
@@ -113,25 +130,31 @@ class Kv:
         increment.key, increment.delta = key, delta
         if (ttl := ttl_of(ttl_s)) is not None:
             increment.ttl.CopyFrom(ttl)
-        header, result = await self._pipeline.write(command, "Increment")
+        if owner is not None:
+            increment.owner = owner
+        header, result = await self._write(command, "Increment")
         return IncrementResult.of(result.increment, header)
 
-    async def delete(self, key: bytes, *, return_previous: bool = False) -> DeleteResult:
+    async def delete(
+        self, key: bytes, *, return_previous: bool = False, owner: str | None = None
+    ) -> DeleteResult:
         """Deletes one key. Deleting a key that does not exist changes nothing and succeeds."""
         from kvraft.client.kv.results import DeleteResult
 
-        request = kv_pb2.DeleteRequest(key=key, return_previous=return_previous)
-        header, result = await self._pipeline.write(pipeline_pb2.WriteCommand(delete=request), "Delete")
+        request = kv_pb2.DeleteRequest(key=key, return_previous=return_previous, owner=owner)
+        header, result = await self._write(pipeline_pb2.WriteCommand(delete=request), "Delete")
         return DeleteResult.of(result.delete, header)
 
-    async def delete_range(self, keys: KeyRange, *, limit: int = 10_000) -> DeleteRangeResult:
+    async def delete_range(
+        self, keys: KeyRange, *, limit: int = 10_000, owner: str | None = None
+    ) -> DeleteRangeResult:
         """Atomically deletes the first `limit` keys (at most 10,000) of a range. Call again while the result
         has `more` set; between calls, readers see a partially deleted range."""
         from kvraft.client.kv.results import DeleteRangeResult
 
-        request = kv_pb2.DeleteRangeRequest(range=keys.to_message(), limit=limit)
+        request = kv_pb2.DeleteRangeRequest(range=keys.to_message(), limit=limit, owner=owner)
         command = pipeline_pb2.WriteCommand(delete_range=request)
-        header, result = await self._pipeline.write(command, "DeleteRange")
+        header, result = await self._write(command, "DeleteRange")
         return DeleteRangeResult.of(result.delete_range, header)
 
     async def range(
@@ -143,6 +166,7 @@ class Kv:
         reverse: bool = False,
         keys_only: bool = False,
         consistency: Consistency = LINEARIZABLE,
+        owner: str | None = None,
     ) -> RangePage:
         """Reads one page of a range: at most `page_size` keys (1 to 1,000) and about 1 MiB. To continue,
         repeat the call with the result's `next_page_token`. Later pages may reflect later revisions. To read
@@ -155,20 +179,23 @@ class Kv:
             page_token=page_token,
             reverse=reverse,
             keys_only=keys_only,
+            owner=owner,
             **consistency_fields(consistency),
         )
+        await self._prepare(request)
         response = await self._failover.call(_RANGE, request)
         return RangePage.of(response)
 
     async def count(
-        self, keys: KeyRange = EVERY_KEY, *, consistency: Consistency = LINEARIZABLE
+        self, keys: KeyRange = EVERY_KEY, *, consistency: Consistency = LINEARIZABLE, owner: str | None = None
     ) -> CountResult:
         """Counts the keys of a range."""
         from kvraft.client.kv.results import CountResult
 
         request = kv_pb2.RangeRequest(
-            range=keys.to_message(), count_only=True, **consistency_fields(consistency)
+            range=keys.to_message(), count_only=True, owner=owner, **consistency_fields(consistency)
         )
+        await self._prepare(request)
         response = await self._failover.call(_RANGE, request)
         return CountResult.of(response)
 
@@ -180,6 +207,7 @@ class Kv:
         reverse: bool = False,
         keys_only: bool = False,
         consistency: Consistency = LINEARIZABLE,
+        owner: str | None = None,
     ) -> RangeStream:
         """Streams the first `limit` keys (0: all) of a range in key order. See `RangeStream` for failover."""
         from kvraft.client.kv.range_stream import RangeStream
@@ -191,7 +219,24 @@ class Kv:
             reverse=reverse,
             keys_only=keys_only,
             consistency=consistency,
+            owner=owner,
+            _prepare=self._prepare,
         )
+
+    async def owned_keys(
+        self, keys: KeyRange = EVERY_KEY, *, consistency: Consistency = LINEARIZABLE
+    ) -> AsyncIterator[tuple[str, KeyValue]]:
+        """Yields the keys of a range from every owner, each after its owner. An owner's keys are consecutive.
+        This is no snapshot, and it needs read access to all users."""
+        level = consistency_fields(consistency)["consistency"]
+        request = kv_pb2.ListOwnedKeysRequest(range=keys.to_message(), consistency=level)
+        while True:
+            page = await self._failover.call(_LIST_OWNED_KEYS, request)
+            for each in page.keys:
+                yield each.owner, KeyValue.of(each.kv)
+            if not page.next_page_token:
+                return
+            request.page_token = page.next_page_token
 
     def watch(
         self,
@@ -235,6 +280,7 @@ class Kv:
         lease_id: int = 0,
         ttl_s: float | None = None,
         keep_expiry: bool = False,
+        owner: str | None = None,
     ) -> CompareAndSetResult:
         """Stores a value if the key's `mod_revision` equals `expected_revision` (0: the key must not exist).
         The other arguments are those of `put`. Raises LeaseNotFound, NotFound."""
@@ -246,21 +292,30 @@ class Kv:
             lease_id=lease_id,
             ttl=ttl_of(ttl_s),
             keep_expiry=keep_expiry,
+            owner=owner,
         )
         return await self._compare_and_set(request)
 
-    async def compare_and_delete(self, key: bytes, *, expected_revision: int) -> CompareAndSetResult:
+    async def compare_and_delete(
+        self, key: bytes, *, expected_revision: int, owner: str | None = None
+    ) -> CompareAndSetResult:
         """Deletes a key if its `mod_revision` is the expected one."""
-        request = kv_pb2.CompareAndSetRequest(key=key, expected_revision=expected_revision, delete=True)
+        request = kv_pb2.CompareAndSetRequest(
+            key=key, expected_revision=expected_revision, delete=True, owner=owner
+        )
         return await self._compare_and_set(request)
 
-    async def batch_write(self, operations: Sequence[Put | Delete]) -> BatchWriteResult:
+    async def batch_write(
+        self, operations: Sequence[Put | Delete], *, owner: str | None = None
+    ) -> BatchWriteResult:
         """Applies 1 to 1,000 puts and deletes atomically, in order, as one revision."""
         from kvraft.client.kv.results import BatchWriteResult
 
-        request = kv_pb2.BatchWriteRequest(operations=[operation.to_message() for operation in operations])
+        request = kv_pb2.BatchWriteRequest(
+            operations=[operation.to_message() for operation in operations], owner=owner
+        )
         command = pipeline_pb2.WriteCommand(batch_write=request)
-        header, result = await self._pipeline.write(command, "BatchWrite")
+        header, result = await self._write(command, "BatchWrite")
         return BatchWriteResult.of(result.batch_write, header)
 
     async def txn(
@@ -269,6 +324,7 @@ class Kv:
         compare: Sequence[Compare] = (),
         success: Sequence[TxnOperation] = (),
         failure: Sequence[TxnOperation] = (),
+        owner: str | None = None,
     ) -> TxnResult:
         """Runs the `success` operations if all comparisons are true, otherwise the `failure` operations.
 
@@ -278,12 +334,27 @@ class Kv:
         from kvraft.client.kv.txn import txn_request, txn_result
 
         request = txn_request(compare, success, failure)
-        header, result = await self._pipeline.write(pipeline_pb2.WriteCommand(txn=request), "Txn")
+        if owner is not None:
+            request.owner = owner
+        header, result = await self._write(pipeline_pb2.WriteCommand(txn=request), "Txn")
         return txn_result(header, result.txn)
+
+    async def _prepare(self, request: Message) -> None:
+        """Refuses a request whose fields a node could ignore. For one with an owner, it also keeps the shard
+        map fresh."""
+        await self._pipeline.level.admit(self._failover, request)
+        if self._pipeline.router is not None and key_owner(request):
+            self._pipeline.router.refresh(self._failover.binding.check().time())
+
+    async def _write(
+        self, command: pipeline_pb2.WriteCommand, name: str
+    ) -> tuple[Header, pipeline_pb2.WriteResult]:
+        await self._prepare(getattr(command, command.WhichOneof("command") or ""))
+        return await self._pipeline.write(command, name)
 
     async def _compare_and_set(self, request: kv_pb2.CompareAndSetRequest) -> CompareAndSetResult:
         from kvraft.client.kv.results import CompareAndSetResult
 
         command = pipeline_pb2.WriteCommand(compare_and_set=request)
-        header, result = await self._pipeline.write(command, "CompareAndSet")
+        header, result = await self._write(command, "CompareAndSet")
         return CompareAndSetResult.of(result.compare_and_set, header)

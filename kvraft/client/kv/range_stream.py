@@ -2,11 +2,12 @@
 
 from __future__ import annotations
 
-from collections.abc import AsyncGenerator, AsyncIterator
+from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable
 from contextlib import aclosing
 from dataclasses import KW_ONLY, dataclass, field, replace
 
 import grpc
+from google.protobuf.message import Message
 
 from kvraft.client.consistency import AtLeast, Consistency, consistency_fields
 from kvraft.client.kv.keys import KeyRange
@@ -40,6 +41,9 @@ class RangeStream:
     reverse: bool
     keys_only: bool
     consistency: Consistency
+    owner: str | None = None
+    _prepare: Callable[[Message], Awaitable[None]] | None = field(default=None, repr=False)
+    """Checks the request before it is first sent."""
 
     async def __aiter__(self) -> AsyncIterator[KeyValue]:
         async with aclosing(self.pages()) as pages:
@@ -50,6 +54,8 @@ class RangeStream:
     async def pages(self) -> AsyncGenerator[tuple[KeyValue, ...], None]:
         """Yields the keys in non-empty pages, as received."""
         rest = self
+        if self._prepare is not None:
+            await self._prepare(self._request())
         attempts = self._failover.attempts()
         while True:
             endpoint = await attempts.next()
@@ -79,6 +85,7 @@ class RangeStream:
             limit=self.limit,
             reverse=self.reverse,
             keys_only=self.keys_only,
+            owner=self.owner,
             **consistency_fields(self.consistency),
         )
 

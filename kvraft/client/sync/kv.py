@@ -44,6 +44,7 @@ class SyncKv(Blocking[Kv]):
     range = blocking(Kv.range)
     count = blocking(Kv.count)
     stream_range = blocking_stream(Kv.stream_range)
+    owned_keys = blocking_iteration(Kv.owned_keys)
     watch = blocking_watch(Kv.watch)
     follow = blocking_iteration(Kv.follow)
     compare_and_set = blocking(Kv.compare_and_set)

@@ -9,6 +9,7 @@ failover             the endpoint list and the current endpoint
 attempts, pacing     the retry policy and backoff
 near                 zone-local routing for reads that need no leader
 leader               leader discovery, and the relay through a follower
+level                keeps new fields from nodes that would ignore them
 stalls               detection of a stalled node, for streams
 pipeline             batching of concurrent writes and single-key reads
 cell_map             fetching and trusting a shard map; shared with the gateway

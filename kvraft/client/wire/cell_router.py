@@ -63,7 +63,7 @@ class CellRouter:
 
     def route_of(self, method: Method[ResponseT], request: Message) -> CellRoute | None:
         """Returns the route of a unary request, or None for the configured endpoints. Raises ClientClosed."""
-        if not has_owner(method):
+        if not has_owner(method, request):
             return None
         self.refresh(self._failover.binding.check().time())
         return None if self.table is None else self.table.route_of(method, request)

@@ -9,6 +9,7 @@ from typing import Any
 
 from google.protobuf.message import Message
 
+from kvraft.api.key_requests import key_owner
 from kvraft.api.operations import operations
 from kvraft.client.wire.method import Method
 from kvraft.v1 import pipeline_pb2
@@ -22,13 +23,15 @@ def _getters(paths: tuple[str, ...]) -> tuple[_Getter, ...]:
     return tuple(attrgetter(path) for path in paths if path.endswith(("user_id", "user_ids", "group_id")))
 
 
-def has_owner(method: Method[Any]) -> bool:
-    """Returns whether a request of this RPC can name a user or group."""
-    return bool(_getters(method.owners)) or method.path == _BATCH_SEND
+def has_owner(method: Method[Any], request: Message) -> bool:
+    """Returns whether a request names an owner of keys, or its RPC can name a user or group."""
+    return bool(_getters(method.owners) or key_owner(request)) or method.path == _BATCH_SEND
 
 
 def owners_of(method: Method[Any], request: Any) -> Sequence[str]:
     """Returns the users or groups whose data a request reads or changes."""
+    if owner_id := key_owner(request):
+        return (owner_id,)
     if method.path == _BATCH_SEND:
         return [each.message.user_id or each.message.group_id for each in request.requests]
     return _named(method.owners, request)
@@ -43,10 +46,11 @@ def _named(paths: tuple[str, ...], request: Message) -> Sequence[str]:
 
 
 def owner_of_command(command: pipeline_pb2.WriteCommand) -> str:
-    """Returns the user or group that a write changes, or an empty string."""
+    """Returns the user, group or owner of keys that a write changes, or an empty string."""
     kind = command.user_data.WhichOneof("command")
     if kind is None:
-        return ""
+        name = command.WhichOneof("command")
+        return "" if name is None else key_owner(getattr(command, name))
     request = getattr(command.user_data, kind)
     owners = _named(operations()[type(request)].owners, request)
     return owners[0] if owners else ""

@@ -24,6 +24,7 @@ from kvraft.client.wire.batches import ReadCall, WriteCall
 from kvraft.client.wire.cell_router import CellRouter
 from kvraft.client.wire.failover import Failover
 from kvraft.client.wire.leader import LeaderTracker
+from kvraft.client.wire.level import LevelCheck
 from kvraft.v1 import common_pb2, pipeline_pb2
 
 
@@ -31,7 +32,7 @@ class Pipeline:
     """Writes and reads with one default timeout. Arguments must be messages or already validated, so that a
     call cannot fail the others in its batch."""
 
-    __slots__ = ("_binding", "_stream", "_timeout_s", "leader", "router")
+    __slots__ = ("_binding", "_stream", "_timeout_s", "leader", "level", "router")
 
     def __init__(
         self,
@@ -47,6 +48,7 @@ class Pipeline:
         self._stream = BatchStream(failover, leader, registers=registers, keyed=keyed)
         self._timeout_s = failover.timeout_s
         self.leader = leader
+        self.level = LevelCheck()
         self.router = failover.router = CellRouter(failover, self._stream) if routes else None
 
     def with_timeout(self, timeout_s: float) -> Pipeline:

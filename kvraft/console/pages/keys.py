@@ -31,14 +31,14 @@ class Entry:
 
 
 async def entries_of(
-    client: Client, prefix: bytes, delimiter: bytes, start: bytes
+    client: Client, prefix: bytes, delimiter: bytes, start: bytes, owner: str | None = None
 ) -> tuple[list[Entry], bytes]:
     """Returns the entries with a prefix from `start` on, and the next page's start. Keys with a delimiter
     after the prefix form one folder, and are skipped however many they are."""
     found: list[Entry] = []
     rest = KeyRange(max(start, prefix), KeyRange.prefix(prefix).end)
     while len(found) <= ROWS and not rest.is_empty:
-        read = await client.kv.range(rest, page_size=ROWS + 1, keys_only=True)
+        read = await client.kv.range(rest, page_size=ROWS + 1, keys_only=True, owner=owner)
         for kv in read.kvs:
             if found and found[-1].kv is None and kv.key.startswith(found[-1].name):
                 continue
@@ -54,42 +54,55 @@ async def entries_of(
     return found[:ROWS], found[ROWS].name if len(found) > ROWS else b""
 
 
+def _owner_of(request: PageRequest) -> str | None:
+    """Returns the owner whose keys a page is about. An empty form field stands for none."""
+    return request.text("owner") or None
+
+
+def _whose(owner: str | None) -> str:
+    return "" if owner is None else f" of {printable(owner.encode())}"
+
+
 @page("/keys", "Keys")
 async def keys(request: PageRequest) -> Mapping[str, object]:
     """Lists the keys and folders under a prefix."""
+    owner = _owner_of(request)
     prefix, delimiter = request.data("prefix"), request.data("delimiter", b"/")
-    entries, following = await entries_of(request.client, prefix, delimiter, request.data("start"))
+    entries, following = await entries_of(request.client, prefix, delimiter, request.data("start"), owner)
     ends = [
         at + len(delimiter) for at in range(len(prefix)) if delimiter and prefix.startswith(delimiter, at)
     ]
     return {
+        "owner": owner,
         "prefix": prefix,
         "delimiter": delimiter,
         "cut": max(ends, default=0),
         "folders": [(prefix[start:end], prefix[:end]) for start, end in pairwise([0, *ends])],
         "entries": entries,
-        "next": link("/keys", prefix=prefix, delimiter=delimiter, start=following) if following else "",
+        "next": link("/keys", owner=owner, prefix=prefix, delimiter=delimiter, start=following)
+        if following
+        else "",
     }
 
 
 @page("/key", "Key", in_menu=False)
 async def key(request: PageRequest) -> Mapping[str, object]:
     """Shows a key's value for editing."""
-    name = request.data("key")
-    kv = (await request.client.kv.get(name)).kv
+    name, owner = request.data("key"), _owner_of(request)
+    kv = (await request.client.kv.get(name, owner=owner)).kv
     forms = await off_loop(editable_forms, b"" if kv is None else kv.value)
     form = request.text("as", next(iter(forms)))
     if form not in forms:
         raise HTTPException(400, f"this value cannot be shown as {form}")
-    return {"key": name, "kv": kv, "forms": forms, "form": form}
+    return {"key": name, "owner": owner, "kv": kv, "forms": forms, "form": form}
 
 
-def key_write(*, key: bytes) -> Grant:
-    """Returns the permission to write a key."""
+def key_write(*, key: bytes, **_owner: object) -> Grant:
+    """Returns the permission to write a key. The node also checks that for its owner."""
     return Grant(Access.WRITE, KeyRange.single(key))
 
 
-def prefix_write(*, prefix: bytes) -> Grant:
+def prefix_write(*, prefix: bytes, **_owner: object) -> Grant:
     """Returns the permission to write all keys with a prefix."""
     return Grant(Access.WRITE, KeyRange.prefix(prefix))
 
@@ -97,10 +110,10 @@ def prefix_write(*, prefix: bytes) -> Grant:
 @action("Save", key_write)
 async def put_key(request: PageRequest) -> Plan:
     """Saves a value, unless the key has changed since the preview."""
-    name, form = request.data("key"), request.text("as")
+    name, form, owner = request.data("key"), request.text("as"), _owner_of(request)
     if form not in FORMS:
         raise HTTPException(400, f"unknown value format {form!r}")
-    title, back = f"Save {printable(name)}", link("/key", key=name)
+    title, back = f"Save {printable(name)}{_whose(owner)}", link("/key", owner=owner, key=name)
     fields = {"as": form, "value": request.text("value"), "revision": request.text("revision")}
     try:
         value = await off_loop(FORMS[form].read, fields["value"])
@@ -110,7 +123,7 @@ async def put_key(request: PageRequest) -> Plan:
     if len(value) > VALUE_BYTES_MAX:
         warning = f"The value has {len(value):,} bytes; the limit is {VALUE_BYTES_MAX:,}."
         return Plan(title=title, effects=(), warning=warning, apply=None, back=back, fields=fields)
-    kv = (await request.client.kv.get(name)).kv
+    kv = (await request.client.kv.get(name, owner=owner)).kv
     version, before = (0, b"") if kv is None else (kv.mod_revision, kv.value)
     effects = [
         f"Value size: {len(before):,} bytes before, {len(value):,} after."
@@ -132,6 +145,7 @@ async def put_key(request: PageRequest) -> Plan:
             expected_revision=version,
             lease_id=kv.lease_id if kv else 0,
             keep_expiry=bool(kv and kv.expire_time),
+            owner=owner,
         )
         return f"Saved at revision {written.header.revision:,}." if written.succeeded else None
 
@@ -150,20 +164,22 @@ async def put_key(request: PageRequest) -> Plan:
 @action("Delete", key_write)
 async def delete_key(request: PageRequest) -> Plan:
     """Deletes a key, unless it has changed since the preview."""
-    name = request.data("key")
-    kv = (await request.client.kv.get(name)).kv
+    name, owner = request.data("key"), _owner_of(request)
+    kv = (await request.client.kv.get(name, owner=owner)).kv
     if kv is None:
         raise HTTPException(404, "key not found")
 
     async def apply() -> str | None:
-        done = await request.client.kv.compare_and_delete(name, expected_revision=kv.mod_revision)
+        done = await request.client.kv.compare_and_delete(
+            name, expected_revision=kv.mod_revision, owner=owner
+        )
         return "The key was deleted." if done.succeeded else None
 
     return Plan(
-        title=f"Delete {printable(name)}",
+        title=f"Delete {printable(name)}{_whose(owner)}",
         effects=(f"The key and its value ({len(kv.value):,} bytes) will be deleted.",),
         apply=apply,
-        back=link("/keys", prefix=name[: name.rfind(b"/") + 1]),
+        back=link("/keys", owner=owner, prefix=name[: name.rfind(b"/") + 1]),
         version=kv.mod_revision,
     )
 
@@ -171,38 +187,38 @@ async def delete_key(request: PageRequest) -> Plan:
 @action("Delete all matching keys", prefix_write)
 async def delete_keys(request: PageRequest) -> Plan:
     """Deletes the keys with a prefix. No key that was written after the preview is deleted."""
-    prefix = request.data("prefix")
-    found = await request.client.kv.count(KeyRange.prefix(prefix))
+    prefix, owner = request.data("prefix"), _owner_of(request)
+    found = await request.client.kv.count(KeyRange.prefix(prefix), owner=owner)
     version = request.number("seen") or found.header.revision
 
     async def apply() -> str:
-        deleted = await _delete_unchanged(request.client, KeyRange.prefix(prefix), version)
-        left = (await request.client.kv.count(KeyRange.prefix(prefix))).count
+        deleted = await _delete_unchanged(request.client, KeyRange.prefix(prefix), owner, version)
+        left = (await request.client.kv.count(KeyRange.prefix(prefix), owner=owner)).count
         kept = f" {left:,} remain because of writes made after the preview." if left else ""
         return f"{deleted:,} keys were deleted.{kept}"
 
     return Plan(
-        title=f"Delete all keys with prefix {printable(prefix)}" if prefix else "Delete all keys",
+        title=f"Delete all keys{_whose(owner)}" + (f" with prefix {printable(prefix)}" if prefix else ""),
         effects=(f"{found.count:,} keys and their values will be deleted.",),
         apply=apply,
-        back=link("/keys", prefix=prefix[: prefix.rstrip(b"/").rfind(b"/") + 1]),
+        back=link("/keys", owner=owner, prefix=prefix[: prefix.rstrip(b"/").rfind(b"/") + 1]),
         version=version,
         phrase=printable(prefix) or "all keys",
         fields={"seen": str(version)},
     )
 
 
-async def _delete_unchanged(client: Client, keys: KeyRange, revision: int) -> int:
+async def _delete_unchanged(client: Client, keys: KeyRange, owner: str | None, revision: int) -> int:
     """Deletes keys in batches, and returns their number. Stops at a batch with a key newer than
     `revision`."""
     deleted = 0
     while True:
-        read = await client.kv.range(keys, page_size=DELETE_BATCH_SIZE, keys_only=True)
+        read = await client.kv.range(keys, page_size=DELETE_BATCH_SIZE, keys_only=True, owner=owner)
         if not read.kvs:
             return deleted
         step = KeyRange(keys.start, read.kvs[-1].key + b"\0")
         done = await client.kv.txn(
-            compare=[Compare.mod_revision(step) < revision + 1], success=[DeleteRange(step)]
+            compare=[Compare.mod_revision(step) < revision + 1], success=[DeleteRange(step)], owner=owner
         )
         if not done.succeeded:
             return deleted

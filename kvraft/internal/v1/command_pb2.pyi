@@ -39,7 +39,7 @@ class CommandGroup(_message.Message):
     def __init__(self, origin_id: _Optional[int] = ..., group_id: _Optional[int] = ..., commands: _Optional[_Iterable[bytes]] = ...) -> None: ...
 
 class Command(_message.Message):
-    __slots__ = ("put", "delete", "delete_range", "compare_and_set", "batch_write", "txn", "list", "register_client", "unregister_client", "grant_lease", "renew_leases", "revoke_lease", "expire", "user_data", "cell", "compact_revision", "increment", "touch", "client_id", "sequence", "first_unacknowledged", "principal", "is_operator", "rights_revision", "idempotency_key", "shard_key", "foreign_rows", "foreign_revision", "lacks_foreign_rows")
+    __slots__ = ("put", "delete", "delete_range", "compare_and_set", "batch_write", "txn", "list", "register_client", "unregister_client", "grant_lease", "renew_leases", "revoke_lease", "expire", "user_data", "cell", "compact_revision", "increment", "touch", "of_owner", "client_id", "sequence", "first_unacknowledged", "principal", "is_operator", "rights_revision", "idempotency_key", "shard_key", "foreign_rows", "foreign_revision", "lacks_foreign_rows")
     PUT_FIELD_NUMBER: _ClassVar[int]
     DELETE_FIELD_NUMBER: _ClassVar[int]
     DELETE_RANGE_FIELD_NUMBER: _ClassVar[int]
@@ -58,6 +58,7 @@ class Command(_message.Message):
     COMPACT_REVISION_FIELD_NUMBER: _ClassVar[int]
     INCREMENT_FIELD_NUMBER: _ClassVar[int]
     TOUCH_FIELD_NUMBER: _ClassVar[int]
+    OF_OWNER_FIELD_NUMBER: _ClassVar[int]
     CLIENT_ID_FIELD_NUMBER: _ClassVar[int]
     SEQUENCE_FIELD_NUMBER: _ClassVar[int]
     FIRST_UNACKNOWLEDGED_FIELD_NUMBER: _ClassVar[int]
@@ -87,6 +88,7 @@ class Command(_message.Message):
     compact_revision: int
     increment: IncrementCommand
     touch: TouchCommand
+    of_owner: OwnerCommand
     client_id: int
     sequence: int
     first_unacknowledged: int
@@ -98,13 +100,21 @@ class Command(_message.Message):
     foreign_rows: _containers.RepeatedCompositeFieldContainer[_cell_pb2.StateRow]
     foreign_revision: int
     lacks_foreign_rows: bool
-    def __init__(self, put: _Optional[_Union[PutCommand, _Mapping]] = ..., delete: _Optional[_Union[DeleteCommand, _Mapping]] = ..., delete_range: _Optional[_Union[DeleteRangeCommand, _Mapping]] = ..., compare_and_set: _Optional[_Union[CompareAndSetCommand, _Mapping]] = ..., batch_write: _Optional[_Union[BatchWriteCommand, _Mapping]] = ..., txn: _Optional[_Union[TxnCommand, _Mapping]] = ..., list: _Optional[_Union[CommandList, _Mapping]] = ..., register_client: _Optional[_Union[RegisterClientCommand, _Mapping]] = ..., unregister_client: _Optional[_Union[UnregisterClientCommand, _Mapping]] = ..., grant_lease: _Optional[_Union[GrantLeaseCommand, _Mapping]] = ..., renew_leases: _Optional[_Union[RenewLeasesCommand, _Mapping]] = ..., revoke_lease: _Optional[_Union[RevokeLeaseCommand, _Mapping]] = ..., expire: _Optional[_Union[ExpireCommand, _Mapping]] = ..., user_data: _Optional[_Union[_user_data_pb2.UserDataCommand, _Mapping]] = ..., cell: _Optional[_Union[_cell_pb2.CellCommand, _Mapping]] = ..., compact_revision: _Optional[int] = ..., increment: _Optional[_Union[IncrementCommand, _Mapping]] = ..., touch: _Optional[_Union[TouchCommand, _Mapping]] = ..., client_id: _Optional[int] = ..., sequence: _Optional[int] = ..., first_unacknowledged: _Optional[int] = ..., principal: _Optional[str] = ..., is_operator: _Optional[bool] = ..., rights_revision: _Optional[int] = ..., idempotency_key: _Optional[bytes] = ..., shard_key: _Optional[bytes] = ..., foreign_rows: _Optional[_Iterable[_Union[_cell_pb2.StateRow, _Mapping]]] = ..., foreign_revision: _Optional[int] = ..., lacks_foreign_rows: _Optional[bool] = ...) -> None: ...
+    def __init__(self, put: _Optional[_Union[PutCommand, _Mapping]] = ..., delete: _Optional[_Union[DeleteCommand, _Mapping]] = ..., delete_range: _Optional[_Union[DeleteRangeCommand, _Mapping]] = ..., compare_and_set: _Optional[_Union[CompareAndSetCommand, _Mapping]] = ..., batch_write: _Optional[_Union[BatchWriteCommand, _Mapping]] = ..., txn: _Optional[_Union[TxnCommand, _Mapping]] = ..., list: _Optional[_Union[CommandList, _Mapping]] = ..., register_client: _Optional[_Union[RegisterClientCommand, _Mapping]] = ..., unregister_client: _Optional[_Union[UnregisterClientCommand, _Mapping]] = ..., grant_lease: _Optional[_Union[GrantLeaseCommand, _Mapping]] = ..., renew_leases: _Optional[_Union[RenewLeasesCommand, _Mapping]] = ..., revoke_lease: _Optional[_Union[RevokeLeaseCommand, _Mapping]] = ..., expire: _Optional[_Union[ExpireCommand, _Mapping]] = ..., user_data: _Optional[_Union[_user_data_pb2.UserDataCommand, _Mapping]] = ..., cell: _Optional[_Union[_cell_pb2.CellCommand, _Mapping]] = ..., compact_revision: _Optional[int] = ..., increment: _Optional[_Union[IncrementCommand, _Mapping]] = ..., touch: _Optional[_Union[TouchCommand, _Mapping]] = ..., of_owner: _Optional[_Union[OwnerCommand, _Mapping]] = ..., client_id: _Optional[int] = ..., sequence: _Optional[int] = ..., first_unacknowledged: _Optional[int] = ..., principal: _Optional[str] = ..., is_operator: _Optional[bool] = ..., rights_revision: _Optional[int] = ..., idempotency_key: _Optional[bytes] = ..., shard_key: _Optional[bytes] = ..., foreign_rows: _Optional[_Iterable[_Union[_cell_pb2.StateRow, _Mapping]]] = ..., foreign_revision: _Optional[int] = ..., lacks_foreign_rows: _Optional[bool] = ...) -> None: ...
 
 class CommandList(_message.Message):
     __slots__ = ("commands",)
     COMMANDS_FIELD_NUMBER: _ClassVar[int]
     commands: _containers.RepeatedCompositeFieldContainer[Command]
     def __init__(self, commands: _Optional[_Iterable[_Union[Command, _Mapping]]] = ...) -> None: ...
+
+class OwnerCommand(_message.Message):
+    __slots__ = ("owner_id", "command")
+    OWNER_ID_FIELD_NUMBER: _ClassVar[int]
+    COMMAND_FIELD_NUMBER: _ClassVar[int]
+    owner_id: str
+    command: Command
+    def __init__(self, owner_id: _Optional[str] = ..., command: _Optional[_Union[Command, _Mapping]] = ...) -> None: ...
 
 class RegisterClientCommand(_message.Message):
     __slots__ = ()
@@ -307,7 +317,7 @@ class TxnCommand(_message.Message):
     def __init__(self, compares: _Optional[_Iterable[_Union[TxnCommand.Compare, _Mapping]]] = ..., success: _Optional[_Iterable[_Union[TxnCommand.Operation, _Mapping]]] = ..., failure: _Optional[_Iterable[_Union[TxnCommand.Operation, _Mapping]]] = ...) -> None: ...
 
 class StoredAnswer(_message.Message):
-    __slots__ = ("revision", "repeated", "put", "delete", "delete_range", "compare_and_set", "batch_write", "list", "register_client", "done", "failed", "txn", "get", "range", "grant_lease", "revoke_lease", "user_data", "send", "touch", "increment")
+    __slots__ = ("revision", "repeated", "put", "delete", "delete_range", "compare_and_set", "batch_write", "list", "register_client", "done", "failed", "txn", "get", "range", "grant_lease", "revoke_lease", "user_data", "send", "touch", "increment", "is_of_owner")
     class Record(_message.Message):
         __slots__ = ("value", "create_revision", "mod_revision", "version", "lease_id", "expire_ms")
         VALUE_FIELD_NUMBER: _ClassVar[int]
@@ -439,6 +449,7 @@ class StoredAnswer(_message.Message):
     SEND_FIELD_NUMBER: _ClassVar[int]
     TOUCH_FIELD_NUMBER: _ClassVar[int]
     INCREMENT_FIELD_NUMBER: _ClassVar[int]
+    IS_OF_OWNER_FIELD_NUMBER: _ClassVar[int]
     revision: int
     repeated: int
     put: StoredAnswer.Put
@@ -459,4 +470,5 @@ class StoredAnswer(_message.Message):
     send: bytes
     touch: StoredAnswer.Get
     increment: StoredAnswer.Increment
-    def __init__(self, revision: _Optional[int] = ..., repeated: _Optional[int] = ..., put: _Optional[_Union[StoredAnswer.Put, _Mapping]] = ..., delete: _Optional[_Union[StoredAnswer.Delete, _Mapping]] = ..., delete_range: _Optional[_Union[StoredAnswer.DeleteRange, _Mapping]] = ..., compare_and_set: _Optional[_Union[StoredAnswer.Compared, _Mapping]] = ..., batch_write: _Optional[_Union[StoredAnswer.BatchWrite, _Mapping]] = ..., list: _Optional[_Union[StoredAnswer.List, _Mapping]] = ..., register_client: _Optional[_Union[StoredAnswer.RegisterClient, _Mapping]] = ..., done: _Optional[_Union[StoredAnswer.Done, _Mapping]] = ..., failed: _Optional[_Union[StoredAnswer.Failed, _Mapping]] = ..., txn: _Optional[_Union[StoredAnswer.Txn, _Mapping]] = ..., get: _Optional[_Union[StoredAnswer.Get, _Mapping]] = ..., range: _Optional[_Union[StoredAnswer.Range, _Mapping]] = ..., grant_lease: _Optional[_Union[StoredAnswer.GrantLease, _Mapping]] = ..., revoke_lease: _Optional[_Union[StoredAnswer.RevokeLease, _Mapping]] = ..., user_data: _Optional[_Union[_user_data_pb2.UserDataResponse, _Mapping]] = ..., send: _Optional[bytes] = ..., touch: _Optional[_Union[StoredAnswer.Get, _Mapping]] = ..., increment: _Optional[_Union[StoredAnswer.Increment, _Mapping]] = ...) -> None: ...
+    is_of_owner: bool
+    def __init__(self, revision: _Optional[int] = ..., repeated: _Optional[int] = ..., put: _Optional[_Union[StoredAnswer.Put, _Mapping]] = ..., delete: _Optional[_Union[StoredAnswer.Delete, _Mapping]] = ..., delete_range: _Optional[_Union[StoredAnswer.DeleteRange, _Mapping]] = ..., compare_and_set: _Optional[_Union[StoredAnswer.Compared, _Mapping]] = ..., batch_write: _Optional[_Union[StoredAnswer.BatchWrite, _Mapping]] = ..., list: _Optional[_Union[StoredAnswer.List, _Mapping]] = ..., register_client: _Optional[_Union[StoredAnswer.RegisterClient, _Mapping]] = ..., done: _Optional[_Union[StoredAnswer.Done, _Mapping]] = ..., failed: _Optional[_Union[StoredAnswer.Failed, _Mapping]] = ..., txn: _Optional[_Union[StoredAnswer.Txn, _Mapping]] = ..., get: _Optional[_Union[StoredAnswer.Get, _Mapping]] = ..., range: _Optional[_Union[StoredAnswer.Range, _Mapping]] = ..., grant_lease: _Optional[_Union[StoredAnswer.GrantLease, _Mapping]] = ..., revoke_lease: _Optional[_Union[StoredAnswer.RevokeLease, _Mapping]] = ..., user_data: _Optional[_Union[_user_data_pb2.UserDataResponse, _Mapping]] = ..., send: _Optional[bytes] = ..., touch: _Optional[_Union[StoredAnswer.Get, _Mapping]] = ..., increment: _Optional[_Union[StoredAnswer.Increment, _Mapping]] = ..., is_of_owner: _Optional[bool] = ...) -> None: ...

@@ -22,7 +22,7 @@ from kvraft.machine.cells import (
     routing,
 )
 from kvraft.machine.errors import UnknownCommandError
-from kvraft.machine.plain import Confirmation, Delivery
+from kvraft.machine.plain import Confirmation, Delivery, delivery
 from kvraft.machine.results import DONE, DoneResult, Failed
 from kvraft.machine.users.accounts import sessions
 from kvraft.machine.users.auth import audit
@@ -189,3 +189,11 @@ def _hold(space: UserSpace, command: HoldCommand) -> Failed | None:
     row = _HOLD.pack(command.hold_id, space.clock_ms + command.duration_ms)
     space.put(shards.HOLD, row, space.get(shards.HOLD))
     return None
+
+
+def channel_command(command: CellCommand) -> Delivery | Confirmation | None:
+    """Returns the typed form of a `deliver` or `confirm` command that was not plain, so that both decoders
+    share one handler."""
+    if command.HasField("confirm"):
+        return Confirmation(command.confirm.source, command.confirm.destination, command.confirm.seq)
+    return delivery(command.deliver) if command.HasField("deliver") else None

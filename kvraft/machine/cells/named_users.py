@@ -83,7 +83,10 @@ def _plain(command: Plain, named: set[str]) -> bool:
 
 
 def _parsed(command: Command, named: set[str]) -> bool:
-    """Adds the IDs in a single command. Returns whether it is one of user data."""
+    """Adds the IDs in a single command. Returns whether it is one of user data, or of an owner's keys."""
+    if command.HasField("of_owner"):
+        named.add(command.of_owner.owner_id)
+        return True
     if command.HasField("user_data"):
         _message(command.user_data, named)
         return True

@@ -18,7 +18,7 @@ from kvraft.machine.results import Failed
 from kvraft.machine.users import erasure
 from kvraft.machine.users.auth import revocations
 from kvraft.machine.users.changes import recording
-from kvraft.machine.users.core import calendar_time
+from kvraft.machine.users.core import calendar_time, owned_keys
 from kvraft.machine.users.core.rows import find_user
 from kvraft.machine.users.core.space import UserSpace
 from kvraft.machine.users.push import push_tokens
@@ -93,11 +93,14 @@ def _store_map(space: UserSpace, shard_map: ShardMap) -> None:
 
 
 def is_erased(state: StateReader, user_id: str) -> bool:
-    """Returns whether a user's rows are from before an erasure of that user."""
-    erase_ms = revocations.find(state, user_id).erase_time_ms
-    found = find_user(state, user_id) if erase_ms else None
+    """Returns whether a user's rows or keys are from before an erasure of that user."""
+    record = revocations.find(state, user_id)
+    if not record.erase_time_ms:
+        return False
+    if (found := find_user(state, user_id)) is None:
+        return owned_keys.predate(state, user_id, record.erase_revision)
     # A user without devices was imported, which is refused after an erasure.
-    return found is not None and erase_ms > min(
+    return record.erase_time_ms > min(
         (each.create_time.ToMilliseconds() for each in found[0].devices), default=0
     )
 

@@ -49,6 +49,8 @@ def owner_of(command: user_data_pb2.UserDataCommand) -> str:
 def shard_of_command(command: command_pb2.Command) -> int | None:
     """Returns the shard of a command, HOME, FEED, or None if any cell applies it."""
     kind = command.WhichOneof("command")
+    if kind == "of_owner":
+        return shard_of(command.of_owner.owner_id)
     if kind != "user_data":
         return None if kind in _OF_EVERY_CELL else HOME
     if owner_id := owner_of(command.user_data):

@@ -16,7 +16,7 @@ from kvraft.api.limits import REMEMBERED_MS
 from kvraft.internal.v1 import command_pb2
 from kvraft.machine import keys, shards, sweeps
 from kvraft.machine.answers import encode_answer
-from kvraft.machine.keyed_answers import FORGOTTEN_WORK_MAX, recall_from
+from kvraft.machine.keyed_answers import FORGOTTEN_WORK_MAX, limited_row, recall_from
 from kvraft.machine.results import Answer
 from kvraft.storage.interfaces import StateReader, StateTransaction
 
@@ -30,7 +30,9 @@ class Record:
         self, state: StateTransaction, command: command_pb2.Command, shard: int, clock_ms: int
     ) -> None:
         self._state = state
-        self._fingerprint = xxhash.xxh3_64_digest(command.user_data.SerializeToString(deterministic=True))
+        self._is_of_owner = command.HasField("of_owner")
+        request = command.of_owner if self._is_of_owner else command.user_data
+        self._fingerprint = xxhash.xxh3_64_digest(request.SerializeToString(deterministic=True))
         generation = clock_ms // REMEMBERED_MS
         if shard == shards.FEED:
             self._keys = list(keys.keyed_answer_keys(generation, "", command.shard_key))
@@ -44,7 +46,11 @@ class Record:
 
     def remember(self, answer: Answer) -> None:
         """Stores the result of a new command."""
-        self._state.put(self._keys[0], self._fingerprint + encode_answer(answer), None)
+        if self._is_of_owner:  # it may hold large values
+            row = limited_row(self._fingerprint, answer, True)
+        else:
+            row = self._fingerprint + encode_answer(answer)
+        self._state.put(self._keys[0], row, None)
 
 
 def _prefix(generation: int) -> bytes:

@@ -86,6 +86,8 @@ class StateCheck(Report):
                 self._media.link(row_key, row)
             elif kind is keys.RowKind.CHANGES:
                 self._changes.row(row_key, row)
+            elif kind is keys.RowKind.KEYS:
+                self._owned_key(row_key, row)
             elif kind is keys.RowKind.BODY:
                 if keys.owner_of_row(row_key) not in self._erased:
                     queue_check.check_body(self, row_key, row)
@@ -109,6 +111,13 @@ class StateCheck(Report):
                 except UNREADABLE as error:
                     self.found(UNREADABLE_ROW, owner.subject, f"row {row_key.hex()}: {error}")
         self._finish(owner)
+
+    def _owned_key(self, row_key: bytes, row: bytes) -> None:
+        subject = f"keys of {keys.owner_of_row(row_key)}"
+        try:
+            row_kinds.check(self, subject, row_key, row)
+        except UNREADABLE as error:
+            self.found(UNREADABLE_ROW, subject, f"row {row_key.hex()}: {error}")
 
     def _owner_check(self, kind: keys.RowKind, prefix: bytes) -> _OwnerCheck:
         name = keys.owner_of_row(prefix)

@@ -88,7 +88,10 @@ def work_of(state: StateReader, command: user_data_pb2.UserDataCommand) -> int:
 
 
 def reads_of(command: user_data_pb2.UserDataCommand) -> Callable[[StateReader], object] | None:
-    """Returns a function that reads the foreign rows of a valid command, or None if it has none."""
+    """Returns a function that reads the foreign rows of a valid command, or None if it has none. The
+    command is empty if the request is for keys."""
+    if command.WhichOneof("command") is None:
+        return None
     declared, request = declaration_of(command)
     return None if declared.reads is None else declared.reads(request)
 

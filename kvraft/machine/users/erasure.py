@@ -12,6 +12,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Generator, Iterable, Iterator
 from functools import partial
+from itertools import chain
 
 from kvraft.api.reasons import Reason
 from kvraft.internal.v1 import row_pb2
@@ -27,6 +28,7 @@ from kvraft.machine.users.core import (
     erasing,
     fingerprints,
     keys,
+    owned_keys,
     pending_effects,
     placement,
     rewrites,
@@ -44,6 +46,7 @@ from kvraft.machine.users.history import history_rows, removals
 from kvraft.machine.users.messages import reactions
 from kvraft.machine.users.push import push_tokens
 from kvraft.machine.users.queues import queues
+from kvraft.storage.interfaces import StateReader
 from kvraft.v1 import admin_pb2, user_data_pb2
 from kvraft.v1.message_pb2 import Message
 
@@ -61,9 +64,10 @@ def erase(space: UserSpace, request: admin_pb2.EraseUserRequest, original_ms: in
     """Begins an erasure, and completes a small one. With `original_ms`, it repeats an erasure that a restore
     has lost, and the revocation record keeps the original time."""
     user_id = request.user_id
-    if (found := find_user(space.state, user_id)) is None:
+    if (user := subject_row(space.state, user_id)) is None:
         return admin_pb2.EraseUserResponse(existed=False)
-    user = found[0]
+    # Keys can be older than their user, and 0 stands for an unknown time.
+    create_ms = 0 if owned_keys.exist(space.state, user_id) else user.create_ms
     yield work.COMMAND_WORK_MAX
     rows = yield from _count(space, user_id)
     for device in user.devices:
@@ -72,14 +76,14 @@ def erase(space: UserSpace, request: admin_pb2.EraseUserRequest, original_ms: in
         queues.detach(space, user_id, device.device_id)
     if space.level >= features.BUDGETS:
         yield from _take_pending(space, user_id)
-    left = yield from _delete(space, user_id, Progress(space.revision, user.create_ms))
+    left = yield from _delete(space, user_id, Progress(space.revision, create_ms))
     is_logout = _revoke(space, user_id, user)
     if not original_ms:  # a later time would also cover the messages of the ID's next owner
         revocations.record_erasure(space, user_id)
     action = admin_pb2.AuditEntry.ACTION_ERASE_USER
     audit.record(space, action, user_id=user_id, note=request.note, time_ms=original_ms)
     if left is None:
-        yield from _report(space, user_id, user.create_ms)
+        yield from _report(space, user_id, create_ms)
     else:
         yield from recording.redact(space, user_id)
         erasing.hide(space, user_id, left)
@@ -89,6 +93,14 @@ def erase(space: UserSpace, request: admin_pb2.EraseUserRequest, original_ms: in
     if is_logout:
         response.revoke_time.FromMilliseconds(revocations.now_ms(space))
     return response
+
+
+def subject_row(state: StateReader, user_id: str) -> row_pb2.UserRow | None:
+    """Returns the row of a user to erase or export: an empty one if the ID only owns keys, and None if it has
+    no data."""
+    if (found := find_user(state, user_id)) is not None:
+        return found[0]
+    return row_pb2.UserRow() if owned_keys.exist(state, user_id) else None
 
 
 def proceed(space: UserSpace) -> Iterator[int]:
@@ -110,7 +122,8 @@ def _count(space: UserSpace, user_id: str) -> Generator[int, None, int]:
     """Returns the number of a user's rows, as far as half of the budget allows to count them. Deleting a row
     costs at least twice as much, so the number is exact if one command completes the erasure."""
     count = 0
-    for _, row in queues.rows_in_steps(space.state, *keys.user_range(user_id)):
+    ranges = keys.user_range(user_id), owned_keys.rows_of(user_id)
+    for _, row in chain.from_iterable(queues.rows_in_steps(space.state, *each) for each in ranges):
         count += 1
         space.looked_at += 1
         space.charge(len(row) // work.PAGE_BYTES)
@@ -196,6 +209,11 @@ def _delete_rows(space: UserSpace, user_id: str, start: bytes) -> Generator[int,
     return None
 
 
+def _delete_keys(space: UserSpace, user_id: str, start: bytes) -> Generator[int, None, bytes | None]:
+    first, end = owned_keys.rows_of(user_id)
+    return _visit(space, max(start, first), end, _delete_row)
+
+
 def _delete_row(space: UserSpace, row_key: bytes, row: bytes) -> None:
     for index_key in row_kinds.index_keys(row_key, row):
         space.write(index_key, None)  # see `timers.delete`
@@ -207,6 +225,7 @@ _PARTS: dict[int, _Part] = {
     50: reactions.erase_in_groups,
     55: reactions.erase_in_slots,
     60: _end_incarnation,
+    249: _delete_keys,
     250: _delete_rows,
 }
 """The parts besides the passes that the kinds of rows declare, by rank."""
@@ -240,7 +259,7 @@ def record_export(
     space: UserSpace, command: user_data_pb2.RecordExportCommand
 ) -> user_data_pb2.RecordExportResponse | Failed:
     """Audits an export or a lookup. Released clients cannot decode a new action for the latter."""
-    if find_user(space.state, command.user_id) is None:
+    if subject_row(space.state, command.user_id) is None:
         return Failed(Reason.USER_NOT_FOUND)
     action, subject = admin_pb2.AuditEntry.ACTION_EXPORT_USER, ""
     if command.is_lookup and space.level >= features.OUTCOME_LOGS:

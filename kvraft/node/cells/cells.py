@@ -238,9 +238,10 @@ class Cells:
         response = await self.optional(cell_id, lambda: self.read_rows(cell_id, ReadRowsRequest()))
         return None if response is None else response.revision
 
-    async def read_home(self, row_keys: list[bytes]) -> ReadRowsResponse:
-        """Reads rows of cell 0, and its revision, linearizably. Raises RequestError."""
-        return await Retries(self).run(lambda: self.read_rows(0, ReadRowsRequest(keys=row_keys)))
+    async def read_shard(self, shard: int, row_keys: list[bytes]) -> ReadRowsResponse:
+        """Reads rows of a shard or HOME, and their cell's revision, linearizably. Raises RequestError."""
+        request = ReadRowsRequest(keys=row_keys)
+        return await Retries(self).run(lambda: self.read_rows(self.owner_of_shard(shard), request))
 
     # --- writes ---------------------------------------------------------------------------------
 

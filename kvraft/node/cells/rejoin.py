@@ -9,14 +9,14 @@ from __future__ import annotations
 
 import asyncio
 from collections import Counter
-from collections.abc import AsyncIterator, Mapping
+from collections.abc import AsyncIterator, Iterator, Mapping
 from functools import partial
 from itertools import islice
 from typing import NamedTuple
 
 from kvraft.api.errors import RequestError
 from kvraft.api.reasons import Reason
-from kvraft.api.shards import shard_of
+from kvraft.api.shards import SHARDS, shard_of
 from kvraft.internal.v1.cell_pb2 import (
     CellCommand,
     MoveRow,
@@ -31,7 +31,7 @@ from kvraft.machine import features, shards
 from kvraft.machine.cells import directory, inbox, rejoining, restores
 from kvraft.machine.keys import prefix_end
 from kvraft.machine.users.changes import subscriptions
-from kvraft.machine.users.core import keys, outbox
+from kvraft.machine.users.core import keys, outbox, owned_keys
 from kvraft.machine.users.core.rows import users_after
 from kvraft.node.cells.cells import Cells
 from kvraft.node.cells.host import RoutingHost, apply, read_auth, read_map
@@ -248,11 +248,19 @@ async def _erase_again(host: RoutingHost, shard_map: ShardMap) -> None:
         state = host.state
         return rejoining.is_erased(state, user_id) or bool(rejoining.logged_out_devices(state, user_id))
 
-    last = ""
+    def batches() -> Iterator[list[str]]:
+        """Yields the users, and then the owners of keys. The state may change between two lists."""
+        last = ""
+        while user_ids := list(islice(users_after(host.state, last), USERS_AT_ONCE)):
+            last = user_ids[-1]
+            yield user_ids
+        for shard in range(SHARDS):
+            yield list(owned_keys.owners(host.state, range(shard, shard + 1)))
+
     if next(host.state.scan(keys.REVOCATION, prefix_end(keys.REVOCATION)), None) is None:
         return
-    while user_ids := list(islice(users_after(host.state, last), USERS_AT_ONCE)):
-        last, table = user_ids[-1], host.state.get(shards.TABLE) or b""
+    for user_ids in batches():
+        table = host.state.get(shards.TABLE) or b""
         for user_id in [each for each in user_ids if is_outdated(each)]:
             if (
                 shard_map.owners[shard_of(user_id)] == host.cell_id

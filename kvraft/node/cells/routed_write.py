@@ -124,9 +124,14 @@ class Write(RoutedParts):
         if shard is None or shard == HOME:
             self._at_home.append(part := Part(command, HOME, "", advance))
             return part
+        is_of_keys = command.HasField("of_owner")
         if not self._is_list:
-            command = Command(user_data=command.user_data)
-        part = Part(command, shard, routing.owner_of(command.user_data), advance)
+            command = (
+                Command(of_owner=command.of_owner) if is_of_keys else Command(user_data=command.user_data)
+            )
+        owner_id = command.of_owner.owner_id if is_of_keys else routing.owner_of(command.user_data)
+        part = Part(command, shard, owner_id, advance)
+        part.has_effects = not is_of_keys
         if not is_send(part) and not request_ids.is_empty_acknowledgement(command):
             part.is_idempotent = self._has_id
             if self._has_id:

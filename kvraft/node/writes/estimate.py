@@ -47,6 +47,8 @@ def of_command(state: StateReader, command: command_pb2.Command) -> int:
     match command.WhichOneof("command"):
         case "user_data":
             return commands.work_of(state, command.user_data)
+        case "of_owner":
+            return of_command(state, command.of_owner.command)
         case "cell":
             return (
                 RECIPIENT_WORK * len(command.cell.deliver.effect.owner_ids) + len(command.cell.shard.rows) + 1

@@ -108,7 +108,7 @@ def is_lease_probe(request: Message) -> bool:
 
 
 def _is_probe(request: Message | None) -> bool:
-    return type(request) is kv_pb2.GetRequest and request.key == LEADER_PROBE_KEY
+    return type(request) is kv_pb2.GetRequest and request.key == LEADER_PROBE_KEY and not request.owner
 
 
 def is_unprivileged_probe(operation: Operation, request: Message, call: Call) -> bool:

@@ -16,14 +16,16 @@ from kvraft.rpc.admission.calls import SMALL_RESPONSE_BYTES
 from kvraft.rpc.batching.call_group import CallGroup
 from kvraft.rpc.core.header import ResponseHeaders, header_field
 from kvraft.rpc.kv.deadlines import Deadlines
-from kvraft.rpc.kv.kv_requests import check_key
+from kvraft.rpc.kv.key_pages import stored_key
+from kvraft.rpc.kv.kv_requests import check_key, check_owner
 from kvraft.rpc.kv.kv_responses import write_key_value
 from kvraft.v1 import common_pb2, kv_pb2
 
 if TYPE_CHECKING:
     from kvraft.transport.nghttp2 import Stream
 
-    Gets = list[tuple[Stream, bytes]]
+    Gets = list[tuple[Stream, bytes, str]]
+    """With each call's key and owner."""
 
 _GET = operations()[kv_pb2.GetRequest]
 
@@ -47,10 +49,11 @@ class BatchedReads:
             try:
                 policy.admit(_GET, request, call)
                 check_key("key", key := request.key)
+                owner_id = check_owner(request)
             except Exception as error:  # noqa: BLE001 - becomes the status of this call
                 group.fail(stream, error)
             else:
-                gets.append((stream, key))
+                gets.append((stream, key, owner_id))
         if len(gets) < len(requests):
             group.settle()
         if gets and self._node.is_fresh():
@@ -82,11 +85,15 @@ class BatchedReads:
         """Responds to a group's Gets. The credentials and the connection's limit are checked only at first
         and after a large response."""
         state_get, must_check = self._node.state.get, refusal is None
-        for stream, key in gets:
+        for stream, key, owner_id in gets:
+            if owner_id and not self._node.cells.serves(owner_id):  # it has moved during the wait
+                group.hand_over(stream)
+                continue
             try:
                 if must_check:
                     refusal = group.refusal()
-                row = None if refusal else state_get(keys.KV + key)
+                row_key = stored_key(owner_id, key) if owner_id else keys.KV + key
+                row = None if refusal else state_get(row_key)
                 if row is not None and has_deadline(row):
                     deadlines = Deadlines(
                         self._node, common_pb2.CONSISTENCY_LINEARIZABLE, self._node.clock_ms

@@ -26,7 +26,7 @@ from kvraft.rpc.commands.writes import COMMANDS
 from kvraft.rpc.core import rules
 from kvraft.rpc.core.header import header_field
 from kvraft.rpc.core.rules import STEP_BYTES_MAX, Write, check_not_empty, invalid, within
-from kvraft.rpc.kv.kv_requests import check_key, write_put
+from kvraft.rpc.kv.kv_requests import check_key, check_owner, write_put
 from kvraft.rpc.kv.kv_responses import write_key_value
 from kvraft.rpc.users.messages import message_requests
 from kvraft.storage.interfaces import StateReader
@@ -202,6 +202,10 @@ def check_reads(batch: pipeline_pb2.ReadBatch) -> None:
     for position, key in enumerate(batch.keys):
         if not 0 < len(key) <= KEY_BYTES_MAX:
             check_key(f"reads.keys[{position}]", key)
+    try:
+        check_owner(batch)
+    except RequestError as error:
+        raise within("reads", error) from None
 
 
 def read_results(keys: Iterable[bytes], rows: Iterator[bytes | None]) -> bytes:

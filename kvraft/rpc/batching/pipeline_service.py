@@ -15,7 +15,7 @@ from collections.abc import AsyncIterator, Iterable, Iterator
 from kvraft.api import request_limits
 from kvraft.api.errors import RequestError
 from kvraft.api.reasons import Reason
-from kvraft.machine import keys
+from kvraft.machine import shards
 from kvraft.machine.results import ListResult, UserDataResult
 from kvraft.node.cells.parts import ListOptions, Order
 from kvraft.node.serving import Serving
@@ -38,6 +38,7 @@ from kvraft.rpc.core.header import ResponseHeaders
 from kvraft.rpc.core.meters import CANCELLED, SUCCEEDED
 from kvraft.rpc.core.rules import check_consistency, invalid
 from kvraft.rpc.kv.deadlines import Deadlines, advance_time
+from kvraft.rpc.kv.key_pages import stored_key
 from kvraft.rpc.users.feeds import push_completion
 from kvraft.v1 import pipeline_pb2
 from kvraft.v1.common_pb2 import CONSISTENCY_LINEARIZABLE
@@ -230,7 +231,9 @@ class PipelineServicer:
         pipeline_requests.check_reads(batch)
         revision, values, is_in_doubt = await self._read_keys(batch, outbox)
         if is_in_doubt:
-            revision, values, _ = await self._read_keys(batch, outbox, await advance_time(self._node))
+            revision, values, _ = await self._read_keys(
+                batch, outbox, await advance_time(self._node, batch.owner)
+            )
         response.MergeFromString(values)
         return revision
 
@@ -238,27 +241,28 @@ class PipelineServicer:
         self, batch: pipeline_pb2.ReadBatch, outbox: Outbox, least_ms: int = 0
     ) -> tuple[int, bytes, bool]:
         """Returns the revision and the encoded values of a read batch, and whether one may have expired."""
-        node, row_keys = self._node, [keys.KV + key for key in batch.keys]
-        rows: Iterator[bytes | None]
-        if node.cells.cell_id:  # cell 0 stores all keys, and is always read linearizably
-            check_consistency(batch.consistency, batch.min_revision)
-            await outbox.until_room()
-            node.cells.proxied["read"] += 1
-            found = await node.cells.read_home(row_keys)
-            revision, deadlines = (
-                found.revision,
-                Deadlines(node, CONSISTENCY_LINEARIZABLE, max(least_ms, found.clock_ms)),
-            )
-            rows = (row.value if row.HasField("value") else None for row in found.rows)
-        else:
+        node, owner_id, prefix = self._node, batch.owner, stored_key(batch.owner, b"")
+        shard, row_keys = (
+            shards.of_owner(owner_id) if owner_id else shards.HOME,
+            [prefix + key for key in batch.keys],
+        )
+        check_consistency(batch.consistency, batch.min_revision)
+        if was_served := node.cells.serves_shard(shard):
             await until_fresh(node, batch.consistency, batch.min_revision)
-            await outbox.until_room()
+        await outbox.until_room()
+        rows: Iterator[bytes | None]
+        if was_served and node.cells.serves_shard(shard):
             # Nothing is awaited from here on, so all values are of one revision.
-            revision, deadlines = (
-                node.revision,
-                Deadlines(node, batch.consistency, max(least_ms, node.clock_ms)),
+            revision, rows = node.revision, map(node.state.get, row_keys)
+            deadlines = Deadlines(node, batch.consistency, max(least_ms, node.clock_ms))
+        else:  # another cell is always read linearizably
+            node.cells.proxied["read"] += 1
+            found = await node.cells.read_shard(shard, row_keys)
+            revision = found.revision
+            rows = (row.value if row.HasField("value") else None for row in found.rows)
+            deadlines = Deadlines(
+                node, CONSISTENCY_LINEARIZABLE, max(least_ms, found.clock_ms), is_remote=True
             )
-            rows = map(node.state.get, row_keys)
         _verify_batch()
         values = pipeline_requests.read_results(batch.keys, map(deadlines.visible, rows))
         return revision, values, deadlines.is_in_doubt

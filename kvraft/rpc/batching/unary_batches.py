@@ -108,13 +108,17 @@ class UnaryBatches:
         request = message_factory.GetMessageClass(method.input_type)
         operation = operations()[request]
         if request is kv_pb2.GetRequest:
-            # Keys are in cell 0, and only the ordinary handler can forward a call.
-            needs_task = (lambda _: True) if self._node.cells.cell_id else _is_special_get
-            return _Route(operation, parser(request), needs_task)
+            return _Route(operation, parser(request), self._is_unbatched_get)
         if not needs_no_task(request, has_handler=has_handler):
             return None
         is_send = request is message_pb2.SendMessageRequest
         return _Route(operation, parser(request), _is_ephemeral if is_send else None)
+
+    def _is_unbatched_get(self, request: kv_pb2.GetRequest) -> bool:
+        """Returns whether a Get is special, or for another cell. Only its ordinary handler forwards it."""
+        cells, owner_id = self._node.cells, request.owner
+        is_elsewhere = not cells.serves(owner_id) if owner_id else cells.cell_id != 0
+        return is_elsewhere or _is_special_get(request)
 
     def _serve(self, route: _Route, unary: UnaryCalls) -> None:
         """Serves the calls that arrived together, except for the excess of writes."""

@@ -44,16 +44,18 @@ class Router:
     def wrap(self, method: MethodDescriptor, behavior: Behavior) -> Behavior:
         """Returns the handler of an RPC, following its route. Raises NotRoutedError."""
         route, cells = route_of(method), self.node.cells
-        if route is Route.HOME:
+        if route in (Route.HOME, Route.KEYS):
 
-            def at_home(request: Any, context: Context) -> Awaitable[Any]:
+            def at_home_or_owner(request: Any, context: Context) -> Awaitable[Any]:
+                if route is Route.KEYS and request.owner:
+                    return self.run(method, shard_of(request.owner), behavior, request, context)
                 if not cells.cell_id:
                     return behavior(request, context)
                 if method.name == "GetLease" and is_leader_lookup(context):
                     return self._until_elected()
                 return self.run(method, HOME, behavior, request, context)
 
-            return at_home
+            return at_home_or_owner
         if route is Route.OWNER:
             (field,) = operations()[message_factory.GetMessageClass(method.input_type)].owners
 

@@ -15,6 +15,8 @@ class Route(Enum):
 
     OWNER = auto()
     """In the cell of the user or group in the operation's owner field."""
+    KEYS = auto()
+    """In the cell of the request's `owner`, or without one in cell 0."""
     HOME = auto()
     """In cell 0."""
     CONTACTED = auto()
@@ -25,6 +27,8 @@ class Route(Enum):
 
 _OF_METHODS = {
     **dict.fromkeys(("GetAuth", "GetQuotas", "KeepAliveLease", "WatchSessions"), Route.HOME),
+    **dict.fromkeys(("Get", "Range", "StreamRange"), Route.KEYS),
+    "ListOwnedKeys": Route.HANDLER,
     "GetLifetimePolicy": Route.HOME,
     **dict.fromkeys(("LeaseMessages", "LookupMessage", "UploadContacts"), Route.OWNER),
     "PreviewLifetimePolicy": Route.CONTACTED,

@@ -32,6 +32,7 @@ SNAPSHOT_S = 0.5
 _IS_GROUP: dict[int, bool] = {
     RowKind.USER: False,
     RowKind.BODY: False,
+    RowKind.KEYS: False,
     RowKind.GROUP: True,
     RowKind.GROUP_HISTORY: True,
 }

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from google.protobuf.message import DecodeError
+from google.protobuf.message import DecodeError, Message
 
 from kvraft.api.limits import (
     BATCH_COMMANDS_MAX,
@@ -20,6 +20,7 @@ from kvraft.api.limits import (
     KEY_BYTES_MAX,
     LEASE_TTL_MS_MAX,
     LEASE_TTL_MS_MIN,
+    OWNED_KEY_BYTES_MAX,
     PAGE_SIZE_MAX,
     TXN_DEPTH_MAX,
     TXN_OPERATIONS_MAX,
@@ -28,14 +29,16 @@ from kvraft.api.limits import (
 from kvraft.api.shards import SHARDS
 from kvraft.internal.v1 import cell_pb2, command_pb2
 from kvraft.machine import plain
+from kvraft.machine.users.core import owned_keys
 from kvraft.node.lease_batches import CANDIDATES_MAX
 from kvraft.node.writes.proposals import size_refusal
 from kvraft.raft.types import Term
 from kvraft.rpc.core.rules import invalid
 from kvraft.rpc.kv import lease_requests, renewals
-from kvraft.rpc.kv.kv_requests import check_key, check_value
+from kvraft.rpc.kv.kv_requests import check_key, check_owned_key, check_value
 from kvraft.rpc.users import user_requests
 from kvraft.rpc.users.messages import message_requests
+from kvraft.rpc.validation.checks import check_user_id
 
 _RELATIONS = frozenset(range(1, 5))
 
@@ -96,6 +99,8 @@ def _check(command: command_pb2.Command, term: Term, *, is_inner: bool) -> None:
             _check_batch(command.batch_write)
         case "txn":
             _check_txn(command.txn, depth=1, counted=0)
+        case "of_owner":
+            _check_of_owner(command.of_owner, term)
         case "list" if not is_inner:
             _check_list(command.list, term)
         case "grant_lease":
@@ -114,6 +119,27 @@ def _check(command: command_pb2.Command, term: Term, *, is_inner: bool) -> None:
             pass
         case _:
             raise invalid("command", f"has type {kind}, which cannot be forwarded to this leader")
+
+
+def _check_of_owner(command: command_pb2.OwnerCommand, term: Term) -> None:
+    """Validates a command for an owner's keys, which must fit the storage with the owner's prefix."""
+    check_user_id("owner", command.owner_id)
+    if (kind := command.command.WhichOneof("command")) not in owned_keys.COMMANDS:
+        raise invalid("of_owner", f"has type {kind}, which cannot have an owner")
+    _check(command.command, term, is_inner=True)
+    _check_owned_keys(command.command)
+
+
+def _check_owned_keys(message: Message) -> None:
+    """Checks the keys and bounds in all parts of a command."""
+    for field, value in message.ListFields():
+        for each in value if field.is_repeated else (value,):
+            if field.name in ("key", "keys"):
+                check_owned_key(field.name, each)
+            elif field.name in ("start", "end"):
+                check_owned_key(field.name, each, OWNED_KEY_BYTES_MAX + 1)
+            elif field.message_type is not None:
+                _check_owned_keys(each)
 
 
 def _check_put(put: command_pb2.PutCommand) -> None:

@@ -23,17 +23,17 @@ from kvraft.v1.common_pb2 import CONSISTENCY_AT_LEAST, CONSISTENCY_STALE
 _LAG_MS = 100
 """How far a follower's estimate may be behind the leader's time, because it applies each entry later."""
 _EXAMINED_TIMERS_MAX = 100
-_EMPTY_TXN = Command(txn={}).SerializeToString()
+_EMPTY_TXN = Command(txn={})
 
 
 class Deadlines:
     """The time at which one read sees the keys."""
 
-    __slots__ = ("_is_linearizable", "_node", "clock_ms", "is_in_doubt")
+    __slots__ = ("_is_linearizable", "_is_remote", "_node", "clock_ms", "is_in_doubt")
 
-    def __init__(self, node: Serving, consistency: int, clock_ms: int) -> None:
-        """`clock_ms` is the replicated time of the state that is read."""
-        self._node = node
+    def __init__(self, node: Serving, consistency: int, clock_ms: int, *, is_remote: bool = False) -> None:
+        """`clock_ms` is the replicated time of the state that is read. `is_remote`: it is another cell's."""
+        self._node, self._is_remote = node, is_remote
         self._is_linearizable = consistency not in (CONSISTENCY_STALE, CONSISTENCY_AT_LEAST)
         self.clock_ms = clock_ms
         if not self._is_linearizable:
@@ -64,7 +64,7 @@ class Deadlines:
     def _latest_ms(self) -> int:
         """Returns the latest that replicated time can be now."""
         node = self._node
-        lag_ms = 0 if node.leads and not node.cells.cell_id else _LAG_MS
+        lag_ms = 0 if node.leads and not self._is_remote else _LAG_MS
         return max(_later_clock_ms(node), self.clock_ms) + lag_ms
 
 
@@ -74,11 +74,13 @@ def _later_clock_ms(node: Serving) -> int:
     return max(node.time_ms(), token_clock.wall_clock_ms())
 
 
-async def advance_time(node: Serving) -> int:
-    """Brings the replicated time of the cell that stores the keys up to date. Returns the least time for the
-    next read: 0, unless full disks stop all writes, and with them replicated time. Raises RequestError."""
+async def advance_time(node: Serving, owner_id: str) -> int:
+    """Brings the replicated time of the cell that stores an owner's keys, or those without one, up to date.
+    Returns the least time for the next read: 0, unless full disks stop all writes, and with them replicated
+    time. Raises RequestError."""
+    command = Command(of_owner={"owner_id": owner_id, "command": _EMPTY_TXN}) if owner_id else _EMPTY_TXN
     try:
-        await node.write(_EMPTY_TXN, grows_state=False, work=1)
+        await node.write(command.SerializeToString(), grows_state=False, work=1)
     except RequestError as error:
         if error.reason is Reason.NO_SPACE:
             return _later_clock_ms(node)

@@ -6,7 +6,7 @@ the request's field.
 
 from __future__ import annotations
 
-from typing import NamedTuple
+from typing import Any, NamedTuple
 
 from google.protobuf.duration_pb2 import Duration
 
@@ -16,6 +16,7 @@ from kvraft.api.limits import (
     DELETE_RANGE_LIMIT_MAX,
     KEY_BYTES_MAX,
     KEY_TTL_MS_MAX,
+    OWNED_KEY_BYTES_MAX,
     VALUE_BYTES_MAX,
 )
 from kvraft.api.operations import operations
@@ -30,14 +31,15 @@ from kvraft.rpc.core.rules import (
     check_not_empty,
     encoded_request_id,
     invalid,
-    set_request_id,
     to_write,
     within,
 )
 from kvraft.rpc.validation import feature_level
-from kvraft.v1 import kv_pb2
+from kvraft.rpc.validation.checks import check_user_id
+from kvraft.v1 import kv_pb2, pipeline_pb2
 
 _OPERATIONS = operations()
+_PUTS = (kv_pb2.PutRequest, kv_pb2.PutOperation, kv_pb2.CompareAndSetRequest)
 _UINT64_VALUES = 1 << 64
 
 
@@ -61,8 +63,66 @@ def put_command(request: kv_pb2.PutRequest) -> Write:
     writer.integer(fields.PutCommand_ttl_ms, _check_lifetime(request))
     writer.integer(fields.PutCommand_keep_expiry, request.keep_expiry)
     writer.end(start)
-    writer.fields(encoded_request_id(request))
-    return Write(writer.take(), _OPERATIONS[type(request)].grows, 1)
+    return Write(complete_command(writer.take(), request), True, 1)
+
+
+def complete_command(command: bytes, request: Any) -> bytes:
+    """Adds the owner and the request ID of a request to its encoded command. The ID must come last, because
+    a retry is recognized by the bytes before it."""
+    if request.HasField("owner"):
+        owned = command_pb2.Command()
+        owned.of_owner.owner_id = check_owner(request)
+        owned.of_owner.command.MergeFromString(command)
+        command = owned.SerializeToString()
+    return command + encoded_request_id(request)
+
+
+def check_owner(request: Any) -> str:
+    """Validates a request's owner, and that its keys can have one. Returns it, or an empty string without
+    one. A transaction's operations are checked as requests of their own."""
+    if not request.HasField("owner"):
+        return ""
+    check_user_id("owner", owner_id := request.owner)
+    feature_level.require(features.OWNED_KEYS, "owner")
+    match request:
+        case kv_pb2.BatchWriteRequest():
+            for position, operation in enumerate(request.operations):
+                kind = operation.WhichOneof("operation")
+                _check_owned_part(f"operations[{position}].{kind}.", getattr(operation, kind))
+        case pipeline_pb2.ReadBatch():
+            for position, key in enumerate(request.keys):
+                check_owned_key(f"keys[{position}]", key)
+        case kv_pb2.RangeRequest() | kv_pb2.StreamRangeRequest() | kv_pb2.DeleteRangeRequest():
+            check_owned_range(request.range)
+        case kv_pb2.TxnRequest():
+            pass
+        case _:
+            _check_owned_part("", request)
+    return str(owner_id)
+
+
+def _check_owned_part(path: str, part: Any) -> None:
+    check_owned_key(f"{path}key", part.key)
+    if isinstance(part, _PUTS) and part.lease_id:
+        raise invalid(f"{path}lease_id", "must not be set for a key with an owner; use `ttl`")
+
+
+def check_owned_key(field: str, key: bytes, bytes_max: int = OWNED_KEY_BYTES_MAX) -> None:
+    """Raises RequestError if a key is too long to have an owner."""
+    if len(key) > bytes_max:
+        raise invalid(field, f"has {len(key):,} bytes; at most {bytes_max} are allowed with an owner")
+
+
+def check_owned_range(key_range: kv_pb2.KeyRange) -> None:
+    """Like `check_owned_key`, for a range. A bound may lie just after the longest key."""
+    check_owned_key("range.prefix", key_range.prefix)
+    check_owned_key("range.start", key_range.start, OWNED_KEY_BYTES_MAX + 1)
+    check_owned_key("range.end", key_range.end, OWNED_KEY_BYTES_MAX + 1)
+
+
+def _write(command: command_pb2.Command, request: Any, work: int) -> Write:
+    encoded = complete_command(command.SerializeToString(), request)
+    return Write(encoded, _OPERATIONS[type(request)].grows, work)
 
 
 def write_put(writer: Writer, key: bytes, value: bytes) -> None:
@@ -102,7 +162,7 @@ def touch_command(request: kv_pb2.TouchRequest) -> Write:
         raise invalid("ttl", "is required")
     command = command_pb2.Command()
     command.touch.key, command.touch.ttl_ms = request.key, _check_ttl(request.ttl)
-    return to_write(command, request, request.request_id, work=1)
+    return _write(command, request, work=1)
 
 
 def increment_command(request: kv_pb2.IncrementRequest) -> Write:
@@ -116,15 +176,14 @@ def increment_command(request: kv_pb2.IncrementRequest) -> Write:
     if request.HasField("ttl"):
         writer.integer(fields.IncrementCommand_ttl_ms, _check_ttl(request.ttl))
     writer.end(start)
-    writer.fields(encoded_request_id(request))
-    return Write(writer.take(), True, 1)
+    return Write(complete_command(writer.take(), request), True, 1)
 
 
 def delete_command(request: kv_pb2.DeleteRequest) -> Write:
     """Returns the command of Delete."""
     check_key("key", request.key)
     command = command_pb2.Command(delete={"key": request.key, "return_previous": request.return_previous})
-    return to_write(command, request, request.request_id, work=1)
+    return _write(command, request, work=1)
 
 
 def delete_range_command(request: kv_pb2.DeleteRangeRequest) -> Write:
@@ -136,7 +195,7 @@ def delete_range_command(request: kv_pb2.DeleteRangeRequest) -> Write:
     if limit > DELETE_RANGE_LIMIT_MAX:
         raise invalid("limit", f"is {limit:,}; the maximum is {DELETE_RANGE_LIMIT_MAX:,} keys per request")
     command = command_pb2.Command(delete_range={"start": start, "end": end, "limit": limit})
-    return to_write(command, request, request.request_id)
+    return _write(command, request, work=0)  # the node estimates it
 
 
 def compact_command(request: kv_pb2.CompactRevisionsRequest) -> Write:
@@ -172,7 +231,7 @@ def compare_and_set_command(request: kv_pb2.CompareAndSetRequest) -> Write:
             "keep_expiry": request.keep_expiry,
         }
     )
-    write = to_write(command, request, request.request_id, work=1)
+    write = _write(command, request, work=1)
     # A conditional delete is allowed on a full disk.
     return write if update == "value" else write._replace(grows_state=False)
 
@@ -228,8 +287,9 @@ def batch_write_command(request: kv_pb2.BatchWriteRequest) -> Write:
     if any(ttls_ms):
         batch.ttls_ms.extend(ttls_ms)
     batch.keep_expiry.extend(kept)
-    set_request_id(command, request.request_id)
-    return Write(command.SerializeToString(), grows_state=len(deletes) < count, work=count)
+    return Write(
+        complete_command(command.SerializeToString(), request), grows_state=len(deletes) < count, work=count
+    )
 
 
 def check_key(field: str, key: bytes) -> None:

@@ -16,21 +16,22 @@ from contextlib import ExitStack
 
 from kvraft.machine import keys, kv
 from kvraft.machine.records import KvRecord, value_at
+from kvraft.machine.users.core.owned_keys import OwnerRows
 from kvraft.node.serving import Serving
 from kvraft.rpc.admission.sending import send
+from kvraft.rpc.cells.router import Router
 from kvraft.rpc.core import page_tokens, rules
 from kvraft.rpc.core.context import Context
-from kvraft.rpc.core.freshness import until_fresh
+from kvraft.rpc.core.freshness import check_served, until_fresh
 from kvraft.rpc.core.header import ResponseHeaders
 from kvraft.rpc.kv import kv_requests, kv_responses
 from kvraft.rpc.kv.deadlines import Deadlines, advance_time
-from kvraft.rpc.kv.key_pages import Query, Slices, row_message
+from kvraft.rpc.kv.key_pages import PAGE_BYTES_MAX, Query, Slices, key_space, row_message, stored_key
 from kvraft.rpc.kv.kv_requests import Bounds
+from kvraft.rpc.kv.owned_key_pages import OwnedKeyPages
 from kvraft.rpc.kv.watch_service import WatchService
 from kvraft.v1 import kv_pb2
 
-PAGE_BYTES_MAX = 1 << 20
-"""A page of Range ends when its keys and values reach this size, so its last value may exceed it."""
 _DIRECT_SLICES_MAX = 16
 """The slices that Range reads without a snapshot. They hold any page, unless it omits large values or passes
 many deleted rows."""
@@ -39,52 +40,70 @@ many deleted rows."""
 class KvServicer:
     """Serves the key-value space of one node."""
 
-    def __init__(self, node: Serving, headers: ResponseHeaders, *, reader_timeout_s: float) -> None:
+    def __init__(
+        self, node: Serving, headers: ResponseHeaders, router: Router, *, reader_timeout_s: float
+    ) -> None:
         self._node = node
         self._headers = headers
         self._reader_timeout_s = reader_timeout_s
         self._watches = WatchService(node, headers, reader_timeout_s=reader_timeout_s)
+        self._owned = OwnedKeyPages(node, headers, router)
 
     async def Get(self, request: kv_pb2.GetRequest, _context: Context) -> kv_pb2.GetResponse:
         key = request.key
         kv_requests.check_key("key", key)
+        owner_id = kv_requests.check_owner(request)
         await until_fresh(self._node, request.consistency, request.min_revision)
         node = self._node
-        await node.cells.read_turns.take()  # a BatchCall can have 128 of the largest value
+        await self._take_turn()  # a BatchCall can have 128 of the largest value
         deadlines = Deadlines(node, request.consistency, node.clock_ms)
-        row = deadlines.visible(node.state.get(keys.kv_key(key)))
+        row = deadlines.visible(node.state.get(stored_key(owner_id, key)))
         record = None if row is None else KvRecord.decode(row)
         if deadlines.is_in_doubt:
-            least_ms = await advance_time(node)
-            record = kv.get(node.state, key, max(least_ms, node.clock_ms))
+            least_ms = await advance_time(node, owner_id)
+            check_served(node)
+            record = kv.get(key_space(node.state, owner_id), key, max(least_ms, node.clock_ms))
         return kv_pb2.GetResponse(header=self._headers.at(node.revision), kv=kv_responses.found(key, record))
 
-    async def _begin_range(self, bounds: Bounds, consistency: int) -> int:
+    async def _take_turn(self) -> None:
+        """Waits for a turn to read. Raises RequestError if the keys have moved to another cell meanwhile."""
+        await self._node.cells.read_turns.take()
+        check_served(self._node)
+
+    async def _begin_range(self, owner_id: str, bounds: Bounds, consistency: int) -> int:
         """Waits for a turn to read a range of the fresh state. Returns the time at which keys expire in it.
         The caller must read the state before its next await."""
-        node, least_ms = self._node, 0
-        if Deadlines(node, consistency, node.clock_ms).doubts_range(*keys.kv_range(*bounds)):
-            least_ms = await advance_time(node)
-        await node.cells.read_turns.take()
+        node, least_ms, rows = self._node, 0, keys.kv_range(*bounds)
+        if owner_id:
+            rows = OwnerRows(node.state, owner_id).stored_range(*rows)
+        if Deadlines(node, consistency, node.clock_ms).doubts_range(*rows):
+            least_ms = await advance_time(node, owner_id)
+        await self._take_turn()
         return Deadlines(node, consistency, max(least_ms, node.clock_ms)).clock_ms
 
     async def Range(self, request: kv_pb2.RangeRequest, _context: Context) -> kv_pb2.RangeResponse:
-        query = Query(kv_requests.check_range(request.range), request.reverse, request.keys_only)
+        bounds, owner_id = kv_requests.check_range(request.range), kv_requests.check_owner(request)
+        query = Query(bounds, request.reverse, request.keys_only, owner_id)
         page_size = rules.check_page_size(request.page_size)
         if request.count_only:
             return await self._count(query, request)
         last_key, page_revision = page_tokens.decode(query.encoded, request.page_token)
         bounds = query.after(last_key) if last_key else query.bounds
         await until_fresh(self._node, request.consistency, request.min_revision, page_revision)
-        clock_ms = await self._begin_range(bounds, request.consistency)
+        clock_ms = await self._begin_range(owner_id, bounds, request.consistency)
         revision = self._node.revision
-        slices = Slices(self._node.stored, bounds, clock_ms, reverse=query.reverse)
+        slices = Slices(self._node.stored, bounds, clock_ms, owner_id, reverse=query.reverse)
         page, more = await self._page(query, slices, page_size)
         return kv_pb2.RangeResponse(
             header=self._headers.at(revision),
             kvs=page,
             next_page_token=page_tokens.encode(query.encoded, revision, page[-1].key) if more else "",
         )
+
+    async def ListOwnedKeys(
+        self, request: kv_pb2.ListOwnedKeysRequest, context: Context
+    ) -> kv_pb2.ListOwnedKeysResponse:
+        return await self._owned.serve(request, context)
 
     async def _page(self, query: Query, slices: Slices, page_size: int) -> tuple[list[kv_pb2.KeyValue], bool]:
         """Returns a page of the current revision, and whether more keys follow."""
@@ -108,10 +127,10 @@ class KvServicer:
         if request.page_token:
             raise rules.invalid("page_token", "must not be set together with `count_only`")
         await until_fresh(self._node, request.consistency, request.min_revision)
-        clock_ms = await self._begin_range(query.bounds, request.consistency)
+        clock_ms = await self._begin_range(query.owner_id, query.bounds, request.consistency)
         revision = self._node.revision
         with self._node.views.open() as view:
-            slices = Slices(view, query.bounds, clock_ms)
+            slices = Slices(view, query.bounds, clock_ms, query.owner_id)
             count = len(slices.take())
             while not slices.has_ended:
                 await self._pause()
@@ -119,14 +138,14 @@ class KvServicer:
         return kv_pb2.RangeResponse(header=self._headers.at(revision), count=count)
 
     async def StreamRange(self, request: kv_pb2.StreamRangeRequest, context: Context) -> None:
-        bounds = kv_requests.check_range(request.range)
+        bounds, owner_id = kv_requests.check_range(request.range), kv_requests.check_owner(request)
         await until_fresh(self._node, request.consistency, request.min_revision)
-        clock_ms = await self._begin_range(bounds, request.consistency)
+        clock_ms = await self._begin_range(owner_id, bounds, request.consistency)
         header, compacted = self._headers.at(self._node.revision), kv.compact_revision(self._node.state)
         left = request.limit or sys.maxsize
         with self._node.views.open() as view:
             view.verifies_pages = not request.limit  # as for an export
-            slices, is_first = Slices(view, bounds, clock_ms, reverse=request.reverse), True
+            slices, is_first = Slices(view, bounds, clock_ms, owner_id, reverse=request.reverse), True
             while True:
                 page = [row_message(row, keys_only=request.keys_only) for row in slices.take(left)]
                 left -= len(page)

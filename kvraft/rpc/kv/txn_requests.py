@@ -11,8 +11,10 @@ from typing import Any
 
 from kvraft.api.errors import RequestError
 from kvraft.api.limits import PAGE_SIZE_MAX, TXN_DEPTH_MAX, TXN_OPERATIONS_MAX
+from kvraft.api.operations import operations
 from kvraft.internal.v1 import command_pb2
 from kvraft.rpc.admission import policy
+from kvraft.rpc.admission.calls import CALL
 from kvraft.rpc.core import rules
 from kvraft.rpc.core.rules import Write, invalid, within
 from kvraft.rpc.kv import kv_requests
@@ -31,23 +33,27 @@ _OF_EXISTENCE = (kv_pb2.Compare.RELATION_EQUAL, kv_pb2.Compare.RELATION_NOT_EQUA
 def txn_command(request: kv_pb2.TxnRequest) -> Write:
     """Returns the command of Txn. Raises RequestError."""
     command = command_pb2.Command()
-    rules.set_request_id(command, request.request_id)
-    conversion = _Conversion()
+    conversion = _Conversion(kv_requests.check_owner(request))
     conversion.transaction(request, command.txn, depth=1)
+    if request.HasField("owner") and not conversion.is_authorized:
+        raise invalid("owner", "needs a comparison or an operation on a key")
+    encoded = kv_requests.complete_command(command.SerializeToString(), request)
     if not conversion.writes:
         # A read-only transaction is safe to repeat, so its result, which may be large, is not stored for
         # deduplication.
-        for field in ("client_id", "sequence", "first_unacknowledged", "idempotency_key"):
-            command.ClearField(field)
-    return Write(command.SerializeToString(), conversion.grows_state)
+        encoded = encoded.removesuffix(rules.encoded_request_id(request))
+    return Write(encoded, conversion.grows_state)
 
 
 class _Conversion:
     """Validates and converts one transaction, and counts the operations of all its nested ones."""
 
-    __slots__ = ("_operations", "grows_state", "writes")
+    __slots__ = ("_operations", "_owner_id", "grows_state", "is_authorized", "writes")
 
-    def __init__(self) -> None:
+    def __init__(self, owner_id: str) -> None:
+        self._owner_id = owner_id
+        self.is_authorized = False
+        """Whether any part has been checked against the caller's permissions."""
         self.grows_state = False
         """Whether any branch can grow the state."""
         self.writes = False
@@ -62,17 +68,37 @@ class _Conversion:
                 self._count()
                 policy.admit_part(compare)
                 _fill_compare(compare, txn.compares.add())
+                if self._owner_id:
+                    self._check_owned_compare(compare)
             except RequestError as error:
                 raise within(f"compares[{position}]", error) from None
-        for name, operations, added in (
+        for name, branch, added in (
             ("success", request.success, txn.success),
             ("failure", request.failure, txn.failure),
         ):
-            for position, operation in enumerate(operations):
+            for position, operation in enumerate(branch):
                 try:
                     self._operation(operation, added.add(), depth)
                 except RequestError as error:
                     raise within(f"{name}[{position}]", error) from None
+
+    def _check_owned_compare(self, compare: kv_pb2.Compare) -> None:
+        """Authorizes and validates a comparison as a read of the owner's keys."""
+        read: kv_pb2.GetRequest | kv_pb2.RangeRequest
+        if compare.HasField("key"):
+            read = kv_pb2.GetRequest(key=compare.key, owner=self._owner_id)
+        else:
+            read = kv_pb2.RangeRequest(range=compare.range, owner=self._owner_id)
+        policy.authorize(operations()[type(read)], read, CALL.get())
+        kv_requests.check_owner(read)
+        self.is_authorized = True
+
+    def _inherit_owner(self, request: Any) -> None:
+        """Gives an operation the owner of its transaction, so that it is checked like a request with one."""
+        if request.HasField("owner") and (not self._owner_id or request.owner != self._owner_id):
+            raise invalid("owner", "differs from that of the transaction, which covers one owner")
+        if self._owner_id:
+            request.owner = self._owner_id
 
     def _count(self) -> None:
         self._operations += 1
@@ -91,7 +117,9 @@ class _Conversion:
             raise invalid("", "is empty; set one of its fields")
         request = getattr(operation, kind)
         try:
+            self._inherit_owner(request)
             policy.admit_part(request)
+            self.is_authorized |= kind != "txn"
             match kind:
                 case "get":
                     _fill_get(operation.get, added.get)
@@ -108,6 +136,7 @@ class _Conversion:
                     _refuse_request_id(request)
                     write = _WRITES[kind](request)
                     command = command_pb2.Command.FromString(write.command)
+                    command = command.of_owner.command if self._owner_id else command
                     getattr(added, kind).CopyFrom(getattr(command, kind))
                     self.writes = True
                     self.grows_state |= write.grows_state
@@ -145,6 +174,7 @@ def _fill_compare(compare: kv_pb2.Compare, added: command_pb2.TxnCommand.Compare
 def _fill_get(request: kv_pb2.GetRequest, added: command_pb2.TxnCommand.Get) -> None:
     _refuse_consistency(request)
     kv_requests.check_key("key", request.key)
+    kv_requests.check_owner(request)
     added.key = request.key
 
 
@@ -153,6 +183,7 @@ def _fill_range(request: kv_pb2.RangeRequest, added: command_pb2.TxnCommand.Rang
     if request.page_token:
         raise invalid("page_token", "must not be set inside a transaction")
     added.start, added.end = kv_requests.check_range(request.range)
+    kv_requests.check_owner(request)
     limit = rules.check_page_size(request.page_size)
     # A count returns no rows, so by default it may scan as many as the largest page.
     added.limit = PAGE_SIZE_MAX if request.count_only and not request.page_size else limit

@@ -69,6 +69,7 @@ _BY_OWNER_KIND = _table(
     outbox=b"\x05\x06\x09",
     history=b"\x07",
     media=b"\x08",
+    keys=b"\x0b",
     change_feed=b"\x10",
 )
 _BY_USER_TAG = _table(

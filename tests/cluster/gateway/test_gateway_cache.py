@@ -41,6 +41,18 @@ def test_stale_reads_are_served_from_the_gateway_cache() -> None:
         assert gateway.ask("GET", f"/v1/keys/config/a?{newer}").body == b"2"
         gateway.ask("DELETE", "/v1/keys/config/b")
         until(lambda: b"KEY_NOT_FOUND" in read("b"), "the deletion is seen")
+        gateway.ask("PUT", "/v1/keys/config/a?owner=ann", "ann's")
+        assert gateway.ask("GET", f"/v1/keys/config/a?{OLD}&owner=ann").body == b"ann's"
+        assert gateway.ask("GET", f"/v1/keys/config/a?{OLD}&owner=ben").status == 404
+        revision = gateway.ask("PUT", "/v1/keys/config/c?ttl=600s", "3").headers["ETag"].strip('"')
+        hits, at_least = (
+            reads("hit"),
+            f"/v1/keys/config/a?consistency=CONSISTENCY_AT_LEAST&minRevision={revision}",
+        )
+        until(lambda: gateway.ask("GET", at_least).status == 200 and reads("hit") > hits, "it is in memory")
+        hits = reads("hit")
+        assert read("c") == b"3"
+        assert reads("hit") == hits, "only a node knows whether it has expired"
         hits, misses = reads("hit"), reads("miss")
         assert gateway.ask("GET", "/v1/keys/config/a").body == b"2"
         assert gateway.ask("GET", f"/v1/keys/other?{OLD}").status == 404

@@ -222,6 +222,20 @@ def test_console_creates_and_deletes_binary_keys(client: SyncClient, visitor: Vi
     assert client.kv.get(key).kv is None
 
 
+def test_console_keeps_to_the_keys_of_one_owner(client: SyncClient, visitor: Visitor) -> None:
+    client.kv.put(b"own/a", b"nobody's")
+    visitor.do("/do/put_key?key=own/a&owner=ann", form={"as": "hex", "value": "00"})
+    assert client.kv.get(b"own/a", owner="ann").kv.value == b"\0"
+    listing = visitor.go("/keys?prefix=own/&owner=ann")
+    assert "/key?owner=ann&amp;key=own/a" in listing
+    assert "/do/delete_keys?owner=ann&amp;prefix=own/" in listing
+    assert "/do/put_key?owner=ann&amp;key=own/a" in visitor.go("/key?key=own/a&owner=ann")
+    assert "of ann" in visitor.go("/do/delete_keys?prefix=own/&owner=ann")
+    visitor.go("/do/delete_keys?prefix=own/&owner=ann", visitor.hidden | {"typed": "own/"})
+    assert client.kv.get(b"own/a", owner="ann").kv is None
+    assert client.kv.get(b"own/a").kv.value == b"nobody's"
+
+
 def test_console_range_delete_spares_keys_written_meanwhile(client: SyncClient, visitor: Visitor) -> None:
     keys = [b"old/%04d" % number for number in range(1_200)]
     for start in range(0, len(keys), 400):

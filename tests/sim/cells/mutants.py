@@ -449,7 +449,7 @@ RESTORE_MUTANTS = (
             "    return peers[0].shard_map.owners[shard]\n    for statuses in",
         ),
     ),
-    _mutant("erased users return", _edit(rejoining, "is_erased", "return found is not None", "return False")),
+    _mutant("erased users return", _edit(rejoining, "is_erased", "if not record.erase_time_ms", "if True")),
     _mutant(
         "a restored cell 0 keeps its auth rows",
         _edit(rejoin, "_copy_rows", "if [row.value", "if False and [row.value"),

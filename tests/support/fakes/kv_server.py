@@ -60,6 +60,8 @@ class FakeNode:
     leader_id: int = 1
     page_size: int = 100
     """Keys per page of StreamRange."""
+    feature_level: int = 8
+    """It ignores the fields of later levels, as such a node does."""
     delete_range_max: int = 10_000
     keys: dict[bytes, kv_pb2.KeyValue] = field(default_factory=dict)
     revision: int = 0
@@ -406,6 +408,7 @@ class _ClusterServicer(_Servicer, cluster_pb2_grpc.ClusterServiceServicer):
             transport=self._node.transport,
             compiled=self._node.compiled,
             cluster_name="test",
+            feature_level=self._node.feature_level,
             role=cluster_pb2.ROLE_LEADER if leads else cluster_pb2.ROLE_FOLLOWER,
             commit_index=41,
             applied_index=self._node.applied_index,

@@ -72,7 +72,7 @@ PREFIXES = {
     "push": "U n, 04 06 fffd, 0d, 14",
     "change_feed": "04 10, 18, 19",
     "outbox": "04 05, 04 06, 04 09",
-    "keys": "01, 02",
+    "keys": "01, 02, 04 0b",
     "audit": "07",
     "auth": "0c",
     "timers": "0e",

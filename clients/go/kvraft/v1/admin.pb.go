@@ -1856,6 +1856,7 @@ func (x *ExportUserRequest) GetNote() string {
 //   - `message`, `scheduled`, `dead_letter`: messages, with their device ID.
 //   - `push_token`, `voip_token`: a device's push tokens.
 //   - `settings`, `conversation_settings`: the user's settings, and those of one conversation.
+//   - `key`: the keys whose owner is the user's ID.
 //   - `conversation`, `history_entry`: read and delivery markers, and the history that the user can see.
 //   - `receipt_time`: when a device last sent the user a delivery receipt.
 //   - `reaction`: the user's own reactions, even in groups that they have left or cleared, but not

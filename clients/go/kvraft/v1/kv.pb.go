@@ -7,6 +7,9 @@
 // A write can set one of `lease_id`, `ttl` and `keep_expiry`. With none, the key is permanent. From
 // its deadline on, a key is missing for every read and write.
 //
+// A request with an `owner` uses that owner's own key space, which is in the cell of the user with
+// that ID. Such keys are at most 400 bytes, and have no leases or watches.
+//
 // An oversized field returns INVALID_ARGUMENT. gRPC itself rejects a request far above 4 MiB with
 // RESOURCE_EXHAUSTED.
 
@@ -146,7 +149,7 @@ func (x Compare_Relation) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Compare_Relation.Descriptor instead.
 func (Compare_Relation) EnumDescriptor() ([]byte, []int) {
-	return file_kvraft_v1_kv_proto_rawDescGZIP(), []int{28, 0}
+	return file_kvraft_v1_kv_proto_rawDescGZIP(), []int{31, 0}
 }
 
 // A key with its value and metadata.
@@ -266,7 +269,9 @@ type PutRequest struct {
 	// Time after which the key expires, 1 ms to 10 years.
 	Ttl *durationpb.Duration `protobuf:"bytes,6,opt,name=ttl,proto3" json:"ttl,omitempty"`
 	// Whether the key keeps its deadline or lease. A missing key fails with reason KEY_NOT_FOUND.
-	KeepExpiry    bool `protobuf:"varint,7,opt,name=keep_expiry,json=keepExpiry,proto3" json:"keep_expiry,omitempty"`
+	KeepExpiry bool `protobuf:"varint,7,opt,name=keep_expiry,json=keepExpiry,proto3" json:"keep_expiry,omitempty"`
+	// The owner of the key, 1 to 64 bytes. Unset: the key without an owner.
+	Owner         *string `protobuf:"bytes,8,opt,name=owner,proto3,oneof" json:"owner,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -350,6 +355,13 @@ func (x *PutRequest) GetKeepExpiry() bool {
 	return false
 }
 
+func (x *PutRequest) GetOwner() string {
+	if x != nil && x.Owner != nil {
+		return *x.Owner
+	}
+	return ""
+}
+
 // Response from Put.
 type PutResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -413,7 +425,9 @@ type GetRequest struct {
 	// Read consistency (default LINEARIZABLE).
 	Consistency Consistency `protobuf:"varint,2,opt,name=consistency,proto3,enum=kvraft.v1.Consistency" json:"consistency,omitempty"`
 	// Minimum revision to wait for with AT_LEAST consistency.
-	MinRevision   uint64 `protobuf:"varint,3,opt,name=min_revision,json=minRevision,proto3" json:"min_revision,omitempty"`
+	MinRevision uint64 `protobuf:"varint,3,opt,name=min_revision,json=minRevision,proto3" json:"min_revision,omitempty"`
+	// The owner of the key, 1 to 64 bytes. Unset: the key without an owner.
+	Owner         *string `protobuf:"bytes,4,opt,name=owner,proto3,oneof" json:"owner,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -467,6 +481,13 @@ func (x *GetRequest) GetMinRevision() uint64 {
 		return x.MinRevision
 	}
 	return 0
+}
+
+func (x *GetRequest) GetOwner() string {
+	if x != nil && x.Owner != nil {
+		return *x.Owner
+	}
+	return ""
 }
 
 // Response from Get.
@@ -532,7 +553,9 @@ type DeleteRequest struct {
 	// Whether to return the previous key-value pair.
 	ReturnPrevious bool `protobuf:"varint,2,opt,name=return_previous,json=returnPrevious,proto3" json:"return_previous,omitempty"`
 	// Optional. Deduplicates retries of this write.
-	RequestId     *RequestId `protobuf:"bytes,3,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
+	RequestId *RequestId `protobuf:"bytes,3,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
+	// The owner of the key, 1 to 64 bytes. Unset: the key without an owner.
+	Owner         *string `protobuf:"bytes,4,opt,name=owner,proto3,oneof" json:"owner,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -586,6 +609,13 @@ func (x *DeleteRequest) GetRequestId() *RequestId {
 		return x.RequestId
 	}
 	return nil
+}
+
+func (x *DeleteRequest) GetOwner() string {
+	if x != nil && x.Owner != nil {
+		return *x.Owner
+	}
+	return ""
 }
 
 // Response from Delete.
@@ -725,7 +755,9 @@ type DeleteRangeRequest struct {
 	// Maximum number of keys to delete (default and maximum 10,000).
 	Limit uint32 `protobuf:"varint,2,opt,name=limit,proto3" json:"limit,omitempty"`
 	// Optional. Deduplicates retries of this write.
-	RequestId     *RequestId `protobuf:"bytes,3,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
+	RequestId *RequestId `protobuf:"bytes,3,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
+	// The owner of the keys, 1 to 64 bytes. Unset: the keys without an owner.
+	Owner         *string `protobuf:"bytes,4,opt,name=owner,proto3,oneof" json:"owner,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -779,6 +811,13 @@ func (x *DeleteRangeRequest) GetRequestId() *RequestId {
 		return x.RequestId
 	}
 	return nil
+}
+
+func (x *DeleteRangeRequest) GetOwner() string {
+	if x != nil && x.Owner != nil {
+		return *x.Owner
+	}
+	return ""
 }
 
 // Response from DeleteRange.
@@ -975,7 +1014,9 @@ type RangeRequest struct {
 	// Read consistency (default LINEARIZABLE). Later pages are never older than the first.
 	Consistency Consistency `protobuf:"varint,7,opt,name=consistency,proto3,enum=kvraft.v1.Consistency" json:"consistency,omitempty"`
 	// Minimum revision to wait for with AT_LEAST consistency.
-	MinRevision   uint64 `protobuf:"varint,8,opt,name=min_revision,json=minRevision,proto3" json:"min_revision,omitempty"`
+	MinRevision uint64 `protobuf:"varint,8,opt,name=min_revision,json=minRevision,proto3" json:"min_revision,omitempty"`
+	// The owner of the keys, 1 to 64 bytes. Unset: the keys without an owner.
+	Owner         *string `protobuf:"bytes,9,opt,name=owner,proto3,oneof" json:"owner,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1066,6 +1107,13 @@ func (x *RangeRequest) GetMinRevision() uint64 {
 	return 0
 }
 
+func (x *RangeRequest) GetOwner() string {
+	if x != nil && x.Owner != nil {
+		return *x.Owner
+	}
+	return ""
+}
+
 // Response from Range.
 type RangeResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -1153,7 +1201,9 @@ type StreamRangeRequest struct {
 	// Read consistency (default LINEARIZABLE).
 	Consistency Consistency `protobuf:"varint,5,opt,name=consistency,proto3,enum=kvraft.v1.Consistency" json:"consistency,omitempty"`
 	// Minimum revision to wait for with AT_LEAST consistency.
-	MinRevision   uint64 `protobuf:"varint,6,opt,name=min_revision,json=minRevision,proto3" json:"min_revision,omitempty"`
+	MinRevision uint64 `protobuf:"varint,6,opt,name=min_revision,json=minRevision,proto3" json:"min_revision,omitempty"`
+	// The owner of the keys, 1 to 64 bytes. Unset: the keys without an owner.
+	Owner         *string `protobuf:"bytes,7,opt,name=owner,proto3,oneof" json:"owner,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1230,6 +1280,13 @@ func (x *StreamRangeRequest) GetMinRevision() uint64 {
 	return 0
 }
 
+func (x *StreamRangeRequest) GetOwner() string {
+	if x != nil && x.Owner != nil {
+		return *x.Owner
+	}
+	return ""
+}
+
 // One page of StreamRange. All pages are read at the same revision.
 type StreamRangeResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -1294,6 +1351,189 @@ func (x *StreamRangeResponse) GetCompactRevision() uint64 {
 	return 0
 }
 
+// Request for ListOwnedKeys.
+type ListOwnedKeysRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Range of keys to read from each owner.
+	Range *KeyRange `protobuf:"bytes,1,opt,name=range,proto3" json:"range,omitempty"`
+	// `next_page_token` from the previous page, or empty for the first page.
+	PageToken string `protobuf:"bytes,2,opt,name=page_token,json=pageToken,proto3" json:"page_token,omitempty"`
+	// Read consistency: LINEARIZABLE (default) or STALE.
+	Consistency   Consistency `protobuf:"varint,3,opt,name=consistency,proto3,enum=kvraft.v1.Consistency" json:"consistency,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ListOwnedKeysRequest) Reset() {
+	*x = ListOwnedKeysRequest{}
+	mi := &file_kvraft_v1_kv_proto_msgTypes[16]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ListOwnedKeysRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ListOwnedKeysRequest) ProtoMessage() {}
+
+func (x *ListOwnedKeysRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_kvraft_v1_kv_proto_msgTypes[16]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ListOwnedKeysRequest.ProtoReflect.Descriptor instead.
+func (*ListOwnedKeysRequest) Descriptor() ([]byte, []int) {
+	return file_kvraft_v1_kv_proto_rawDescGZIP(), []int{16}
+}
+
+func (x *ListOwnedKeysRequest) GetRange() *KeyRange {
+	if x != nil {
+		return x.Range
+	}
+	return nil
+}
+
+func (x *ListOwnedKeysRequest) GetPageToken() string {
+	if x != nil {
+		return x.PageToken
+	}
+	return ""
+}
+
+func (x *ListOwnedKeysRequest) GetConsistency() Consistency {
+	if x != nil {
+		return x.Consistency
+	}
+	return Consistency_CONSISTENCY_UNSPECIFIED
+}
+
+// Response from ListOwnedKeys.
+type ListOwnedKeysResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Response header with the revision of the state read.
+	Header *ResponseHeader `protobuf:"bytes,1,opt,name=header,proto3" json:"header,omitempty"`
+	// Up to 1,000 keys or about 1 MiB. Any page can be empty.
+	Keys []*OwnedKey `protobuf:"bytes,2,rep,name=keys,proto3" json:"keys,omitempty"`
+	// Token for the next page, or empty on the last page.
+	NextPageToken string `protobuf:"bytes,3,opt,name=next_page_token,json=nextPageToken,proto3" json:"next_page_token,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ListOwnedKeysResponse) Reset() {
+	*x = ListOwnedKeysResponse{}
+	mi := &file_kvraft_v1_kv_proto_msgTypes[17]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ListOwnedKeysResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ListOwnedKeysResponse) ProtoMessage() {}
+
+func (x *ListOwnedKeysResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_kvraft_v1_kv_proto_msgTypes[17]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ListOwnedKeysResponse.ProtoReflect.Descriptor instead.
+func (*ListOwnedKeysResponse) Descriptor() ([]byte, []int) {
+	return file_kvraft_v1_kv_proto_rawDescGZIP(), []int{17}
+}
+
+func (x *ListOwnedKeysResponse) GetHeader() *ResponseHeader {
+	if x != nil {
+		return x.Header
+	}
+	return nil
+}
+
+func (x *ListOwnedKeysResponse) GetKeys() []*OwnedKey {
+	if x != nil {
+		return x.Keys
+	}
+	return nil
+}
+
+func (x *ListOwnedKeysResponse) GetNextPageToken() string {
+	if x != nil {
+		return x.NextPageToken
+	}
+	return ""
+}
+
+// A key with its owner.
+type OwnedKey struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The owner.
+	Owner string `protobuf:"bytes,1,opt,name=owner,proto3" json:"owner,omitempty"`
+	// The key with its value and metadata.
+	Kv            *KeyValue `protobuf:"bytes,2,opt,name=kv,proto3" json:"kv,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *OwnedKey) Reset() {
+	*x = OwnedKey{}
+	mi := &file_kvraft_v1_kv_proto_msgTypes[18]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *OwnedKey) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*OwnedKey) ProtoMessage() {}
+
+func (x *OwnedKey) ProtoReflect() protoreflect.Message {
+	mi := &file_kvraft_v1_kv_proto_msgTypes[18]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use OwnedKey.ProtoReflect.Descriptor instead.
+func (*OwnedKey) Descriptor() ([]byte, []int) {
+	return file_kvraft_v1_kv_proto_rawDescGZIP(), []int{18}
+}
+
+func (x *OwnedKey) GetOwner() string {
+	if x != nil {
+		return x.Owner
+	}
+	return ""
+}
+
+func (x *OwnedKey) GetKv() *KeyValue {
+	if x != nil {
+		return x.Kv
+	}
+	return nil
+}
+
 // Request for CompareAndSet.
 type CompareAndSetRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -1316,14 +1556,16 @@ type CompareAndSetRequest struct {
 	Ttl *durationpb.Duration `protobuf:"bytes,7,opt,name=ttl,proto3" json:"ttl,omitempty"`
 	// Whether the key keeps its deadline or lease. A missing key fails with reason KEY_NOT_FOUND.
 	// Valid only with `value`.
-	KeepExpiry    bool `protobuf:"varint,8,opt,name=keep_expiry,json=keepExpiry,proto3" json:"keep_expiry,omitempty"`
+	KeepExpiry bool `protobuf:"varint,8,opt,name=keep_expiry,json=keepExpiry,proto3" json:"keep_expiry,omitempty"`
+	// The owner of the key, 1 to 64 bytes. Unset: the key without an owner.
+	Owner         *string `protobuf:"bytes,9,opt,name=owner,proto3,oneof" json:"owner,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *CompareAndSetRequest) Reset() {
 	*x = CompareAndSetRequest{}
-	mi := &file_kvraft_v1_kv_proto_msgTypes[16]
+	mi := &file_kvraft_v1_kv_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1335,7 +1577,7 @@ func (x *CompareAndSetRequest) String() string {
 func (*CompareAndSetRequest) ProtoMessage() {}
 
 func (x *CompareAndSetRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_kv_proto_msgTypes[16]
+	mi := &file_kvraft_v1_kv_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1348,7 +1590,7 @@ func (x *CompareAndSetRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CompareAndSetRequest.ProtoReflect.Descriptor instead.
 func (*CompareAndSetRequest) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_kv_proto_rawDescGZIP(), []int{16}
+	return file_kvraft_v1_kv_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *CompareAndSetRequest) GetKey() []byte {
@@ -1418,6 +1660,13 @@ func (x *CompareAndSetRequest) GetKeepExpiry() bool {
 	return false
 }
 
+func (x *CompareAndSetRequest) GetOwner() string {
+	if x != nil && x.Owner != nil {
+		return *x.Owner
+	}
+	return ""
+}
+
 type isCompareAndSetRequest_Update interface {
 	isCompareAndSetRequest_Update()
 }
@@ -1451,7 +1700,7 @@ type CompareAndSetResponse struct {
 
 func (x *CompareAndSetResponse) Reset() {
 	*x = CompareAndSetResponse{}
-	mi := &file_kvraft_v1_kv_proto_msgTypes[17]
+	mi := &file_kvraft_v1_kv_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1463,7 +1712,7 @@ func (x *CompareAndSetResponse) String() string {
 func (*CompareAndSetResponse) ProtoMessage() {}
 
 func (x *CompareAndSetResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_kv_proto_msgTypes[17]
+	mi := &file_kvraft_v1_kv_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1476,7 +1725,7 @@ func (x *CompareAndSetResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CompareAndSetResponse.ProtoReflect.Descriptor instead.
 func (*CompareAndSetResponse) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_kv_proto_rawDescGZIP(), []int{17}
+	return file_kvraft_v1_kv_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *CompareAndSetResponse) GetHeader() *ResponseHeader {
@@ -1508,14 +1757,16 @@ type TouchRequest struct {
 	// Required. Time from now after which the key expires, 1 ms to 10 years.
 	Ttl *durationpb.Duration `protobuf:"bytes,2,opt,name=ttl,proto3" json:"ttl,omitempty"`
 	// Optional. Deduplicates retries of this write.
-	RequestId     *RequestId `protobuf:"bytes,3,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
+	RequestId *RequestId `protobuf:"bytes,3,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
+	// The owner of the key, 1 to 64 bytes. Unset: the key without an owner.
+	Owner         *string `protobuf:"bytes,4,opt,name=owner,proto3,oneof" json:"owner,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *TouchRequest) Reset() {
 	*x = TouchRequest{}
-	mi := &file_kvraft_v1_kv_proto_msgTypes[18]
+	mi := &file_kvraft_v1_kv_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1527,7 +1778,7 @@ func (x *TouchRequest) String() string {
 func (*TouchRequest) ProtoMessage() {}
 
 func (x *TouchRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_kv_proto_msgTypes[18]
+	mi := &file_kvraft_v1_kv_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1540,7 +1791,7 @@ func (x *TouchRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TouchRequest.ProtoReflect.Descriptor instead.
 func (*TouchRequest) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_kv_proto_rawDescGZIP(), []int{18}
+	return file_kvraft_v1_kv_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *TouchRequest) GetKey() []byte {
@@ -1564,6 +1815,13 @@ func (x *TouchRequest) GetRequestId() *RequestId {
 	return nil
 }
 
+func (x *TouchRequest) GetOwner() string {
+	if x != nil && x.Owner != nil {
+		return *x.Owner
+	}
+	return ""
+}
+
 // Response from Touch.
 type TouchResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -1577,7 +1835,7 @@ type TouchResponse struct {
 
 func (x *TouchResponse) Reset() {
 	*x = TouchResponse{}
-	mi := &file_kvraft_v1_kv_proto_msgTypes[19]
+	mi := &file_kvraft_v1_kv_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1589,7 +1847,7 @@ func (x *TouchResponse) String() string {
 func (*TouchResponse) ProtoMessage() {}
 
 func (x *TouchResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_kv_proto_msgTypes[19]
+	mi := &file_kvraft_v1_kv_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1602,7 +1860,7 @@ func (x *TouchResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TouchResponse.ProtoReflect.Descriptor instead.
 func (*TouchResponse) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_kv_proto_rawDescGZIP(), []int{19}
+	return file_kvraft_v1_kv_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *TouchResponse) GetHeader() *ResponseHeader {
@@ -1629,14 +1887,16 @@ type IncrementRequest struct {
 	// Time after which the key expires, 1 ms to 10 years. It applies only if this call creates the key.
 	Ttl *durationpb.Duration `protobuf:"bytes,3,opt,name=ttl,proto3" json:"ttl,omitempty"`
 	// Optional. Deduplicates retries of this write.
-	RequestId     *RequestId `protobuf:"bytes,4,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
+	RequestId *RequestId `protobuf:"bytes,4,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
+	// The owner of the key, 1 to 64 bytes. Unset: the key without an owner.
+	Owner         *string `protobuf:"bytes,5,opt,name=owner,proto3,oneof" json:"owner,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *IncrementRequest) Reset() {
 	*x = IncrementRequest{}
-	mi := &file_kvraft_v1_kv_proto_msgTypes[20]
+	mi := &file_kvraft_v1_kv_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1648,7 +1908,7 @@ func (x *IncrementRequest) String() string {
 func (*IncrementRequest) ProtoMessage() {}
 
 func (x *IncrementRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_kv_proto_msgTypes[20]
+	mi := &file_kvraft_v1_kv_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1661,7 +1921,7 @@ func (x *IncrementRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use IncrementRequest.ProtoReflect.Descriptor instead.
 func (*IncrementRequest) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_kv_proto_rawDescGZIP(), []int{20}
+	return file_kvraft_v1_kv_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *IncrementRequest) GetKey() []byte {
@@ -1692,6 +1952,13 @@ func (x *IncrementRequest) GetRequestId() *RequestId {
 	return nil
 }
 
+func (x *IncrementRequest) GetOwner() string {
+	if x != nil && x.Owner != nil {
+		return *x.Owner
+	}
+	return ""
+}
+
 // Response from Increment.
 type IncrementResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -1707,7 +1974,7 @@ type IncrementResponse struct {
 
 func (x *IncrementResponse) Reset() {
 	*x = IncrementResponse{}
-	mi := &file_kvraft_v1_kv_proto_msgTypes[21]
+	mi := &file_kvraft_v1_kv_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1719,7 +1986,7 @@ func (x *IncrementResponse) String() string {
 func (*IncrementResponse) ProtoMessage() {}
 
 func (x *IncrementResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_kv_proto_msgTypes[21]
+	mi := &file_kvraft_v1_kv_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1732,7 +1999,7 @@ func (x *IncrementResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use IncrementResponse.ProtoReflect.Descriptor instead.
 func (*IncrementResponse) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_kv_proto_rawDescGZIP(), []int{21}
+	return file_kvraft_v1_kv_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *IncrementResponse) GetHeader() *ResponseHeader {
@@ -1772,7 +2039,7 @@ type WriteOperation struct {
 
 func (x *WriteOperation) Reset() {
 	*x = WriteOperation{}
-	mi := &file_kvraft_v1_kv_proto_msgTypes[22]
+	mi := &file_kvraft_v1_kv_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1784,7 +2051,7 @@ func (x *WriteOperation) String() string {
 func (*WriteOperation) ProtoMessage() {}
 
 func (x *WriteOperation) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_kv_proto_msgTypes[22]
+	mi := &file_kvraft_v1_kv_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1797,7 +2064,7 @@ func (x *WriteOperation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WriteOperation.ProtoReflect.Descriptor instead.
 func (*WriteOperation) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_kv_proto_rawDescGZIP(), []int{22}
+	return file_kvraft_v1_kv_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *WriteOperation) GetOperation() isWriteOperation_Operation {
@@ -1862,7 +2129,7 @@ type PutOperation struct {
 
 func (x *PutOperation) Reset() {
 	*x = PutOperation{}
-	mi := &file_kvraft_v1_kv_proto_msgTypes[23]
+	mi := &file_kvraft_v1_kv_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1874,7 +2141,7 @@ func (x *PutOperation) String() string {
 func (*PutOperation) ProtoMessage() {}
 
 func (x *PutOperation) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_kv_proto_msgTypes[23]
+	mi := &file_kvraft_v1_kv_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1887,7 +2154,7 @@ func (x *PutOperation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PutOperation.ProtoReflect.Descriptor instead.
 func (*PutOperation) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_kv_proto_rawDescGZIP(), []int{23}
+	return file_kvraft_v1_kv_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *PutOperation) GetKey() []byte {
@@ -1936,7 +2203,7 @@ type DeleteOperation struct {
 
 func (x *DeleteOperation) Reset() {
 	*x = DeleteOperation{}
-	mi := &file_kvraft_v1_kv_proto_msgTypes[24]
+	mi := &file_kvraft_v1_kv_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1948,7 +2215,7 @@ func (x *DeleteOperation) String() string {
 func (*DeleteOperation) ProtoMessage() {}
 
 func (x *DeleteOperation) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_kv_proto_msgTypes[24]
+	mi := &file_kvraft_v1_kv_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1961,7 +2228,7 @@ func (x *DeleteOperation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteOperation.ProtoReflect.Descriptor instead.
 func (*DeleteOperation) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_kv_proto_rawDescGZIP(), []int{24}
+	return file_kvraft_v1_kv_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *DeleteOperation) GetKey() []byte {
@@ -1977,14 +2244,16 @@ type BatchWriteRequest struct {
 	// 1 to 1,000 operations, applied in order. Each sees the effects of earlier ones.
 	Operations []*WriteOperation `protobuf:"bytes,1,rep,name=operations,proto3" json:"operations,omitempty"`
 	// Optional. Deduplicates retries of this write.
-	RequestId     *RequestId `protobuf:"bytes,2,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
+	RequestId *RequestId `protobuf:"bytes,2,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
+	// The owner of the keys, 1 to 64 bytes. Unset: the keys without an owner.
+	Owner         *string `protobuf:"bytes,3,opt,name=owner,proto3,oneof" json:"owner,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *BatchWriteRequest) Reset() {
 	*x = BatchWriteRequest{}
-	mi := &file_kvraft_v1_kv_proto_msgTypes[25]
+	mi := &file_kvraft_v1_kv_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1996,7 +2265,7 @@ func (x *BatchWriteRequest) String() string {
 func (*BatchWriteRequest) ProtoMessage() {}
 
 func (x *BatchWriteRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_kv_proto_msgTypes[25]
+	mi := &file_kvraft_v1_kv_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2009,7 +2278,7 @@ func (x *BatchWriteRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BatchWriteRequest.ProtoReflect.Descriptor instead.
 func (*BatchWriteRequest) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_kv_proto_rawDescGZIP(), []int{25}
+	return file_kvraft_v1_kv_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *BatchWriteRequest) GetOperations() []*WriteOperation {
@@ -2026,6 +2295,13 @@ func (x *BatchWriteRequest) GetRequestId() *RequestId {
 	return nil
 }
 
+func (x *BatchWriteRequest) GetOwner() string {
+	if x != nil && x.Owner != nil {
+		return *x.Owner
+	}
+	return ""
+}
+
 // Response from BatchWrite.
 type BatchWriteResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -2039,7 +2315,7 @@ type BatchWriteResponse struct {
 
 func (x *BatchWriteResponse) Reset() {
 	*x = BatchWriteResponse{}
-	mi := &file_kvraft_v1_kv_proto_msgTypes[26]
+	mi := &file_kvraft_v1_kv_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2051,7 +2327,7 @@ func (x *BatchWriteResponse) String() string {
 func (*BatchWriteResponse) ProtoMessage() {}
 
 func (x *BatchWriteResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_kv_proto_msgTypes[26]
+	mi := &file_kvraft_v1_kv_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2064,7 +2340,7 @@ func (x *BatchWriteResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BatchWriteResponse.ProtoReflect.Descriptor instead.
 func (*BatchWriteResponse) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_kv_proto_rawDescGZIP(), []int{26}
+	return file_kvraft_v1_kv_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *BatchWriteResponse) GetHeader() *ResponseHeader {
@@ -2103,14 +2379,17 @@ type TxnRequest struct {
 	// Operations to run, in order, if any comparison is false.
 	Failure []*TxnOperation `protobuf:"bytes,3,rep,name=failure,proto3" json:"failure,omitempty"`
 	// Optional. Deduplicates retries of this write. Not allowed in a nested transaction.
-	RequestId     *RequestId `protobuf:"bytes,4,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
+	RequestId *RequestId `protobuf:"bytes,4,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
+	// The owner of all keys, 1 to 64 bytes. Unset: the keys without an owner. An operation or nested
+	// transaction can only repeat it.
+	Owner         *string `protobuf:"bytes,5,opt,name=owner,proto3,oneof" json:"owner,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *TxnRequest) Reset() {
 	*x = TxnRequest{}
-	mi := &file_kvraft_v1_kv_proto_msgTypes[27]
+	mi := &file_kvraft_v1_kv_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2122,7 +2401,7 @@ func (x *TxnRequest) String() string {
 func (*TxnRequest) ProtoMessage() {}
 
 func (x *TxnRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_kv_proto_msgTypes[27]
+	mi := &file_kvraft_v1_kv_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2135,7 +2414,7 @@ func (x *TxnRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TxnRequest.ProtoReflect.Descriptor instead.
 func (*TxnRequest) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_kv_proto_rawDescGZIP(), []int{27}
+	return file_kvraft_v1_kv_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *TxnRequest) GetCompares() []*Compare {
@@ -2164,6 +2443,13 @@ func (x *TxnRequest) GetRequestId() *RequestId {
 		return x.RequestId
 	}
 	return nil
+}
+
+func (x *TxnRequest) GetOwner() string {
+	if x != nil && x.Owner != nil {
+		return *x.Owner
+	}
+	return ""
 }
 
 // A transaction condition. For a missing key, the version, revisions and lease ID are 0, and every
@@ -2196,7 +2482,7 @@ type Compare struct {
 
 func (x *Compare) Reset() {
 	*x = Compare{}
-	mi := &file_kvraft_v1_kv_proto_msgTypes[28]
+	mi := &file_kvraft_v1_kv_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2208,7 +2494,7 @@ func (x *Compare) String() string {
 func (*Compare) ProtoMessage() {}
 
 func (x *Compare) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_kv_proto_msgTypes[28]
+	mi := &file_kvraft_v1_kv_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2221,7 +2507,7 @@ func (x *Compare) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Compare.ProtoReflect.Descriptor instead.
 func (*Compare) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_kv_proto_rawDescGZIP(), []int{28}
+	return file_kvraft_v1_kv_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *Compare) GetTarget() isCompare_Target {
@@ -2403,7 +2689,7 @@ type TxnOperation struct {
 
 func (x *TxnOperation) Reset() {
 	*x = TxnOperation{}
-	mi := &file_kvraft_v1_kv_proto_msgTypes[29]
+	mi := &file_kvraft_v1_kv_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2415,7 +2701,7 @@ func (x *TxnOperation) String() string {
 func (*TxnOperation) ProtoMessage() {}
 
 func (x *TxnOperation) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_kv_proto_msgTypes[29]
+	mi := &file_kvraft_v1_kv_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2428,7 +2714,7 @@ func (x *TxnOperation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TxnOperation.ProtoReflect.Descriptor instead.
 func (*TxnOperation) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_kv_proto_rawDescGZIP(), []int{29}
+	return file_kvraft_v1_kv_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *TxnOperation) GetOperation() isTxnOperation_Operation {
@@ -2554,7 +2840,7 @@ type TxnResponse struct {
 
 func (x *TxnResponse) Reset() {
 	*x = TxnResponse{}
-	mi := &file_kvraft_v1_kv_proto_msgTypes[30]
+	mi := &file_kvraft_v1_kv_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2566,7 +2852,7 @@ func (x *TxnResponse) String() string {
 func (*TxnResponse) ProtoMessage() {}
 
 func (x *TxnResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_kv_proto_msgTypes[30]
+	mi := &file_kvraft_v1_kv_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2579,7 +2865,7 @@ func (x *TxnResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TxnResponse.ProtoReflect.Descriptor instead.
 func (*TxnResponse) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_kv_proto_rawDescGZIP(), []int{30}
+	return file_kvraft_v1_kv_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *TxnResponse) GetHeader() *ResponseHeader {
@@ -2623,7 +2909,7 @@ type TxnResult struct {
 
 func (x *TxnResult) Reset() {
 	*x = TxnResult{}
-	mi := &file_kvraft_v1_kv_proto_msgTypes[31]
+	mi := &file_kvraft_v1_kv_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2635,7 +2921,7 @@ func (x *TxnResult) String() string {
 func (*TxnResult) ProtoMessage() {}
 
 func (x *TxnResult) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_kv_proto_msgTypes[31]
+	mi := &file_kvraft_v1_kv_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2648,7 +2934,7 @@ func (x *TxnResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TxnResult.ProtoReflect.Descriptor instead.
 func (*TxnResult) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_kv_proto_rawDescGZIP(), []int{31}
+	return file_kvraft_v1_kv_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *TxnResult) GetResult() isTxnResult_Result {
@@ -2776,7 +3062,7 @@ type WatchRequest struct {
 
 func (x *WatchRequest) Reset() {
 	*x = WatchRequest{}
-	mi := &file_kvraft_v1_kv_proto_msgTypes[32]
+	mi := &file_kvraft_v1_kv_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2788,7 +3074,7 @@ func (x *WatchRequest) String() string {
 func (*WatchRequest) ProtoMessage() {}
 
 func (x *WatchRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_kv_proto_msgTypes[32]
+	mi := &file_kvraft_v1_kv_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2801,7 +3087,7 @@ func (x *WatchRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WatchRequest.ProtoReflect.Descriptor instead.
 func (*WatchRequest) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_kv_proto_rawDescGZIP(), []int{32}
+	return file_kvraft_v1_kv_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *WatchRequest) GetRequest() isWatchRequest_Request {
@@ -2886,7 +3172,7 @@ type WatchCreate struct {
 
 func (x *WatchCreate) Reset() {
 	*x = WatchCreate{}
-	mi := &file_kvraft_v1_kv_proto_msgTypes[33]
+	mi := &file_kvraft_v1_kv_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2898,7 +3184,7 @@ func (x *WatchCreate) String() string {
 func (*WatchCreate) ProtoMessage() {}
 
 func (x *WatchCreate) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_kv_proto_msgTypes[33]
+	mi := &file_kvraft_v1_kv_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2911,7 +3197,7 @@ func (x *WatchCreate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WatchCreate.ProtoReflect.Descriptor instead.
 func (*WatchCreate) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_kv_proto_rawDescGZIP(), []int{33}
+	return file_kvraft_v1_kv_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *WatchCreate) GetWatchId() uint64 {
@@ -2968,7 +3254,7 @@ type WatchCancel struct {
 
 func (x *WatchCancel) Reset() {
 	*x = WatchCancel{}
-	mi := &file_kvraft_v1_kv_proto_msgTypes[34]
+	mi := &file_kvraft_v1_kv_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2980,7 +3266,7 @@ func (x *WatchCancel) String() string {
 func (*WatchCancel) ProtoMessage() {}
 
 func (x *WatchCancel) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_kv_proto_msgTypes[34]
+	mi := &file_kvraft_v1_kv_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2993,7 +3279,7 @@ func (x *WatchCancel) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WatchCancel.ProtoReflect.Descriptor instead.
 func (*WatchCancel) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_kv_proto_rawDescGZIP(), []int{34}
+	return file_kvraft_v1_kv_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *WatchCancel) GetWatchId() uint64 {
@@ -3012,7 +3298,7 @@ type WatchProgress struct {
 
 func (x *WatchProgress) Reset() {
 	*x = WatchProgress{}
-	mi := &file_kvraft_v1_kv_proto_msgTypes[35]
+	mi := &file_kvraft_v1_kv_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3024,7 +3310,7 @@ func (x *WatchProgress) String() string {
 func (*WatchProgress) ProtoMessage() {}
 
 func (x *WatchProgress) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_kv_proto_msgTypes[35]
+	mi := &file_kvraft_v1_kv_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3037,7 +3323,7 @@ func (x *WatchProgress) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WatchProgress.ProtoReflect.Descriptor instead.
 func (*WatchProgress) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_kv_proto_rawDescGZIP(), []int{35}
+	return file_kvraft_v1_kv_proto_rawDescGZIP(), []int{38}
 }
 
 // One change of one key.
@@ -3056,7 +3342,7 @@ type Event struct {
 
 func (x *Event) Reset() {
 	*x = Event{}
-	mi := &file_kvraft_v1_kv_proto_msgTypes[36]
+	mi := &file_kvraft_v1_kv_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3068,7 +3354,7 @@ func (x *Event) String() string {
 func (*Event) ProtoMessage() {}
 
 func (x *Event) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_kv_proto_msgTypes[36]
+	mi := &file_kvraft_v1_kv_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3081,7 +3367,7 @@ func (x *Event) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Event.ProtoReflect.Descriptor instead.
 func (*Event) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_kv_proto_rawDescGZIP(), []int{36}
+	return file_kvraft_v1_kv_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *Event) GetKind() EventKind {
@@ -3129,7 +3415,7 @@ type WatchResponse struct {
 
 func (x *WatchResponse) Reset() {
 	*x = WatchResponse{}
-	mi := &file_kvraft_v1_kv_proto_msgTypes[37]
+	mi := &file_kvraft_v1_kv_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3141,7 +3427,7 @@ func (x *WatchResponse) String() string {
 func (*WatchResponse) ProtoMessage() {}
 
 func (x *WatchResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_kv_proto_msgTypes[37]
+	mi := &file_kvraft_v1_kv_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3154,7 +3440,7 @@ func (x *WatchResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WatchResponse.ProtoReflect.Descriptor instead.
 func (*WatchResponse) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_kv_proto_rawDescGZIP(), []int{37}
+	return file_kvraft_v1_kv_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *WatchResponse) GetHeader() *ResponseHeader {
@@ -3219,7 +3505,7 @@ type WatchCanceled struct {
 
 func (x *WatchCanceled) Reset() {
 	*x = WatchCanceled{}
-	mi := &file_kvraft_v1_kv_proto_msgTypes[38]
+	mi := &file_kvraft_v1_kv_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3231,7 +3517,7 @@ func (x *WatchCanceled) String() string {
 func (*WatchCanceled) ProtoMessage() {}
 
 func (x *WatchCanceled) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_kv_proto_msgTypes[38]
+	mi := &file_kvraft_v1_kv_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3244,7 +3530,7 @@ func (x *WatchCanceled) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WatchCanceled.ProtoReflect.Descriptor instead.
 func (*WatchCanceled) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_kv_proto_rawDescGZIP(), []int{38}
+	return file_kvraft_v1_kv_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *WatchCanceled) GetReason() string {
@@ -3288,7 +3574,7 @@ const file_kvraft_v1_kv_proto_rawDesc = "" +
 	"\aversion\x18\x05 \x01(\x04R\aversion\x12\x19\n" +
 	"\blease_id\x18\x06 \x01(\x04R\aleaseId\x12A\n" +
 	"\vexpire_time\x18\a \x01(\v2\x1a.google.protobuf.TimestampB\x04л\x18\tR\n" +
-	"expireTime\"\x87\x02\n" +
+	"expireTime\"\xb2\x02\n" +
 	"\n" +
 	"PutRequest\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\fR\x03key\x12\x14\n" +
@@ -3299,23 +3585,29 @@ const file_kvraft_v1_kv_proto_rawDesc = "" +
 	"request_id\x18\x05 \x01(\v2\x14.kvraft.v1.RequestIdR\trequestId\x121\n" +
 	"\x03ttl\x18\x06 \x01(\v2\x19.google.protobuf.DurationB\x04л\x18\tR\x03ttl\x12%\n" +
 	"\vkeep_expiry\x18\a \x01(\bB\x04л\x18\tR\n" +
-	"keepExpiry\"q\n" +
+	"keepExpiry\x12\x1f\n" +
+	"\x05owner\x18\b \x01(\tB\x04л\x18\tH\x00R\x05owner\x88\x01\x01B\b\n" +
+	"\x06_owner\"q\n" +
 	"\vPutResponse\x121\n" +
 	"\x06header\x18\x01 \x01(\v2\x19.kvraft.v1.ResponseHeaderR\x06header\x12/\n" +
-	"\bprevious\x18\x02 \x01(\v2\x13.kvraft.v1.KeyValueR\bprevious\"{\n" +
+	"\bprevious\x18\x02 \x01(\v2\x13.kvraft.v1.KeyValueR\bprevious\"\xa6\x01\n" +
 	"\n" +
 	"GetRequest\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\fR\x03key\x128\n" +
 	"\vconsistency\x18\x02 \x01(\x0e2\x16.kvraft.v1.ConsistencyR\vconsistency\x12!\n" +
-	"\fmin_revision\x18\x03 \x01(\x04R\vminRevision\"e\n" +
+	"\fmin_revision\x18\x03 \x01(\x04R\vminRevision\x12\x1f\n" +
+	"\x05owner\x18\x04 \x01(\tB\x04л\x18\tH\x00R\x05owner\x88\x01\x01B\b\n" +
+	"\x06_owner\"e\n" +
 	"\vGetResponse\x121\n" +
 	"\x06header\x18\x01 \x01(\v2\x19.kvraft.v1.ResponseHeaderR\x06header\x12#\n" +
-	"\x02kv\x18\x02 \x01(\v2\x13.kvraft.v1.KeyValueR\x02kv\"\x7f\n" +
+	"\x02kv\x18\x02 \x01(\v2\x13.kvraft.v1.KeyValueR\x02kv\"\xaa\x01\n" +
 	"\rDeleteRequest\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\fR\x03key\x12'\n" +
 	"\x0freturn_previous\x18\x02 \x01(\bR\x0ereturnPrevious\x123\n" +
 	"\n" +
-	"request_id\x18\x03 \x01(\v2\x14.kvraft.v1.RequestIdR\trequestId\"\x8e\x01\n" +
+	"request_id\x18\x03 \x01(\v2\x14.kvraft.v1.RequestIdR\trequestId\x12\x1f\n" +
+	"\x05owner\x18\x04 \x01(\tB\x04л\x18\tH\x00R\x05owner\x88\x01\x01B\b\n" +
+	"\x06_owner\"\x8e\x01\n" +
 	"\x0eDeleteResponse\x121\n" +
 	"\x06header\x18\x01 \x01(\v2\x19.kvraft.v1.ResponseHeaderR\x06header\x12\x18\n" +
 	"\adeleted\x18\x02 \x01(\bR\adeleted\x12/\n" +
@@ -3323,12 +3615,14 @@ const file_kvraft_v1_kv_proto_rawDesc = "" +
 	"\bKeyRange\x12\x14\n" +
 	"\x05start\x18\x01 \x01(\fR\x05start\x12\x10\n" +
 	"\x03end\x18\x02 \x01(\fR\x03end\x12\x16\n" +
-	"\x06prefix\x18\x03 \x01(\fR\x06prefix\"\x8a\x01\n" +
+	"\x06prefix\x18\x03 \x01(\fR\x06prefix\"\xb5\x01\n" +
 	"\x12DeleteRangeRequest\x12)\n" +
 	"\x05range\x18\x01 \x01(\v2\x13.kvraft.v1.KeyRangeR\x05range\x12\x14\n" +
 	"\x05limit\x18\x02 \x01(\rR\x05limit\x123\n" +
 	"\n" +
-	"request_id\x18\x03 \x01(\v2\x14.kvraft.v1.RequestIdR\trequestId\"v\n" +
+	"request_id\x18\x03 \x01(\v2\x14.kvraft.v1.RequestIdR\trequestId\x12\x1f\n" +
+	"\x05owner\x18\x04 \x01(\tB\x04л\x18\tH\x00R\x05owner\x88\x01\x01B\b\n" +
+	"\x06_owner\"v\n" +
 	"\x13DeleteRangeResponse\x121\n" +
 	"\x06header\x18\x01 \x01(\v2\x19.kvraft.v1.ResponseHeaderR\x06header\x12\x18\n" +
 	"\adeleted\x18\x02 \x01(\rR\adeleted\x12\x12\n" +
@@ -3339,7 +3633,7 @@ const file_kvraft_v1_kv_proto_rawDesc = "" +
 	"\n" +
 	"request_id\x18\x03 \x01(\v2\x14.kvraft.v1.RequestIdR\trequestId\"M\n" +
 	"\x18CompactRevisionsResponse\x121\n" +
-	"\x06header\x18\x01 \x01(\v2\x19.kvraft.v1.ResponseHeaderR\x06header\"\xa8\x02\n" +
+	"\x06header\x18\x01 \x01(\v2\x19.kvraft.v1.ResponseHeaderR\x06header\"\xd3\x02\n" +
 	"\fRangeRequest\x12)\n" +
 	"\x05range\x18\x01 \x01(\v2\x13.kvraft.v1.KeyRangeR\x05range\x12\x1b\n" +
 	"\tpage_size\x18\x02 \x01(\rR\bpageSize\x12\x1d\n" +
@@ -3350,23 +3644,39 @@ const file_kvraft_v1_kv_proto_rawDesc = "" +
 	"\n" +
 	"count_only\x18\x06 \x01(\bR\tcountOnly\x128\n" +
 	"\vconsistency\x18\a \x01(\x0e2\x16.kvraft.v1.ConsistencyR\vconsistency\x12!\n" +
-	"\fmin_revision\x18\b \x01(\x04R\vminRevision\"\xa7\x01\n" +
+	"\fmin_revision\x18\b \x01(\x04R\vminRevision\x12\x1f\n" +
+	"\x05owner\x18\t \x01(\tB\x04л\x18\tH\x00R\x05owner\x88\x01\x01B\b\n" +
+	"\x06_owner\"\xa7\x01\n" +
 	"\rRangeResponse\x121\n" +
 	"\x06header\x18\x01 \x01(\v2\x19.kvraft.v1.ResponseHeaderR\x06header\x12%\n" +
 	"\x03kvs\x18\x02 \x03(\v2\x13.kvraft.v1.KeyValueR\x03kvs\x12&\n" +
 	"\x0fnext_page_token\x18\x03 \x01(\tR\rnextPageToken\x12\x14\n" +
-	"\x05count\x18\x04 \x01(\x04R\x05count\"\xe9\x01\n" +
+	"\x05count\x18\x04 \x01(\x04R\x05count\"\x94\x02\n" +
 	"\x12StreamRangeRequest\x12)\n" +
 	"\x05range\x18\x01 \x01(\v2\x13.kvraft.v1.KeyRangeR\x05range\x12\x14\n" +
 	"\x05limit\x18\x02 \x01(\x04R\x05limit\x12\x18\n" +
 	"\areverse\x18\x03 \x01(\bR\areverse\x12\x1b\n" +
 	"\tkeys_only\x18\x04 \x01(\bR\bkeysOnly\x128\n" +
 	"\vconsistency\x18\x05 \x01(\x0e2\x16.kvraft.v1.ConsistencyR\vconsistency\x12!\n" +
-	"\fmin_revision\x18\x06 \x01(\x04R\vminRevision\"\x9a\x01\n" +
+	"\fmin_revision\x18\x06 \x01(\x04R\vminRevision\x12\x1f\n" +
+	"\x05owner\x18\a \x01(\tB\x04л\x18\tH\x00R\x05owner\x88\x01\x01B\b\n" +
+	"\x06_owner\"\x9a\x01\n" +
 	"\x13StreamRangeResponse\x121\n" +
 	"\x06header\x18\x01 \x01(\v2\x19.kvraft.v1.ResponseHeaderR\x06header\x12%\n" +
 	"\x03kvs\x18\x02 \x03(\v2\x13.kvraft.v1.KeyValueR\x03kvs\x12)\n" +
-	"\x10compact_revision\x18\x03 \x01(\x04R\x0fcompactRevision\"\xbb\x02\n" +
+	"\x10compact_revision\x18\x03 \x01(\x04R\x0fcompactRevision\"\x9a\x01\n" +
+	"\x14ListOwnedKeysRequest\x12)\n" +
+	"\x05range\x18\x01 \x01(\v2\x13.kvraft.v1.KeyRangeR\x05range\x12\x1d\n" +
+	"\n" +
+	"page_token\x18\x02 \x01(\tR\tpageToken\x128\n" +
+	"\vconsistency\x18\x03 \x01(\x0e2\x16.kvraft.v1.ConsistencyR\vconsistency\"\x9b\x01\n" +
+	"\x15ListOwnedKeysResponse\x121\n" +
+	"\x06header\x18\x01 \x01(\v2\x19.kvraft.v1.ResponseHeaderR\x06header\x12'\n" +
+	"\x04keys\x18\x02 \x03(\v2\x13.kvraft.v1.OwnedKeyR\x04keys\x12&\n" +
+	"\x0fnext_page_token\x18\x03 \x01(\tR\rnextPageToken\"E\n" +
+	"\bOwnedKey\x12\x14\n" +
+	"\x05owner\x18\x01 \x01(\tR\x05owner\x12#\n" +
+	"\x02kv\x18\x02 \x01(\v2\x13.kvraft.v1.KeyValueR\x02kv\"\xe6\x02\n" +
 	"\x14CompareAndSetRequest\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\fR\x03key\x12+\n" +
 	"\x11expected_revision\x18\x02 \x01(\x04R\x10expectedRevision\x12\x16\n" +
@@ -3377,27 +3687,33 @@ const file_kvraft_v1_kv_proto_rawDesc = "" +
 	"request_id\x18\x06 \x01(\v2\x14.kvraft.v1.RequestIdR\trequestId\x121\n" +
 	"\x03ttl\x18\a \x01(\v2\x19.google.protobuf.DurationB\x04л\x18\tR\x03ttl\x12%\n" +
 	"\vkeep_expiry\x18\b \x01(\bB\x04л\x18\tR\n" +
-	"keepExpiryB\b\n" +
-	"\x06update\"\x97\x01\n" +
+	"keepExpiry\x12\x1f\n" +
+	"\x05owner\x18\t \x01(\tB\x04л\x18\tH\x01R\x05owner\x88\x01\x01B\b\n" +
+	"\x06updateB\b\n" +
+	"\x06_owner\"\x97\x01\n" +
 	"\x15CompareAndSetResponse\x121\n" +
 	"\x06header\x18\x01 \x01(\v2\x19.kvraft.v1.ResponseHeaderR\x06header\x12\x1c\n" +
 	"\tsucceeded\x18\x02 \x01(\bR\tsucceeded\x12-\n" +
-	"\acurrent\x18\x03 \x01(\v2\x13.kvraft.v1.KeyValueR\acurrent\"\x82\x01\n" +
+	"\acurrent\x18\x03 \x01(\v2\x13.kvraft.v1.KeyValueR\acurrent\"\xad\x01\n" +
 	"\fTouchRequest\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\fR\x03key\x12+\n" +
 	"\x03ttl\x18\x02 \x01(\v2\x19.google.protobuf.DurationR\x03ttl\x123\n" +
 	"\n" +
-	"request_id\x18\x03 \x01(\v2\x14.kvraft.v1.RequestIdR\trequestId\"g\n" +
+	"request_id\x18\x03 \x01(\v2\x14.kvraft.v1.RequestIdR\trequestId\x12\x1f\n" +
+	"\x05owner\x18\x04 \x01(\tB\x04л\x18\tH\x00R\x05owner\x88\x01\x01B\b\n" +
+	"\x06_owner\"g\n" +
 	"\rTouchResponse\x121\n" +
 	"\x06header\x18\x01 \x01(\v2\x19.kvraft.v1.ResponseHeaderR\x06header\x12#\n" +
-	"\x02kv\x18\x02 \x01(\v2\x13.kvraft.v1.KeyValueR\x02kv\"\xab\x01\n" +
+	"\x02kv\x18\x02 \x01(\v2\x13.kvraft.v1.KeyValueR\x02kv\"\xd6\x01\n" +
 	"\x10IncrementRequest\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\fR\x03key\x12\x19\n" +
 	"\x05delta\x18\x02 \x01(\x03H\x00R\x05delta\x88\x01\x01\x12+\n" +
 	"\x03ttl\x18\x03 \x01(\v2\x19.google.protobuf.DurationR\x03ttl\x123\n" +
 	"\n" +
-	"request_id\x18\x04 \x01(\v2\x14.kvraft.v1.RequestIdR\trequestIdB\b\n" +
-	"\x06_delta\"\x99\x01\n" +
+	"request_id\x18\x04 \x01(\v2\x14.kvraft.v1.RequestIdR\trequestId\x12\x1f\n" +
+	"\x05owner\x18\x05 \x01(\tB\x04л\x18\tH\x01R\x05owner\x88\x01\x01B\b\n" +
+	"\x06_deltaB\b\n" +
+	"\x06_owner\"\x99\x01\n" +
 	"\x11IncrementResponse\x121\n" +
 	"\x06header\x18\x01 \x01(\v2\x19.kvraft.v1.ResponseHeaderR\x06header\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\x03R\x05value\x12;\n" +
@@ -3417,16 +3733,18 @@ const file_kvraft_v1_kv_proto_rawDesc = "" +
 	"\vkeep_expiry\x18\x05 \x01(\bB\x04л\x18\tR\n" +
 	"keepExpiry\"#\n" +
 	"\x0fDeleteOperation\x12\x10\n" +
-	"\x03key\x18\x01 \x01(\fR\x03key\"\x8a\x01\n" +
+	"\x03key\x18\x01 \x01(\fR\x03key\"\xb5\x01\n" +
 	"\x11BatchWriteRequest\x12@\n" +
 	"\n" +
 	"operations\x18\x01 \x03(\v2\x19.kvraft.v1.WriteOperationB\x05\xe0\xbb\x18\xe8\aR\n" +
 	"operations\x123\n" +
 	"\n" +
-	"request_id\x18\x02 \x01(\v2\x14.kvraft.v1.RequestIdR\trequestId\"a\n" +
+	"request_id\x18\x02 \x01(\v2\x14.kvraft.v1.RequestIdR\trequestId\x12\x1f\n" +
+	"\x05owner\x18\x03 \x01(\tB\x04л\x18\tH\x00R\x05owner\x88\x01\x01B\b\n" +
+	"\x06_owner\"a\n" +
 	"\x12BatchWriteResponse\x121\n" +
 	"\x06header\x18\x01 \x01(\v2\x19.kvraft.v1.ResponseHeaderR\x06header\x12\x18\n" +
-	"\aexisted\x18\x02 \x03(\bR\aexisted\"\xfe\x01\n" +
+	"\aexisted\x18\x02 \x03(\bR\aexisted\"\xa9\x02\n" +
 	"\n" +
 	"TxnRequest\x12G\n" +
 	"\bcompares\x18\x01 \x03(\v2\x12.kvraft.v1.CompareB\x17\xaa\xbb\x18\x0e\n" +
@@ -3435,7 +3753,9 @@ const file_kvraft_v1_kv_proto_rawDesc = "" +
 	"\asuccess\x18\x02 \x03(\v2\x17.kvraft.v1.TxnOperationB\x05\xe0\xbb\x18\x80\x01R\asuccess\x128\n" +
 	"\afailure\x18\x03 \x03(\v2\x17.kvraft.v1.TxnOperationB\x05\xe0\xbb\x18\x80\x01R\afailure\x123\n" +
 	"\n" +
-	"request_id\x18\x04 \x01(\v2\x14.kvraft.v1.RequestIdR\trequestId\"\xce\x03\n" +
+	"request_id\x18\x04 \x01(\v2\x14.kvraft.v1.RequestIdR\trequestId\x12\x1f\n" +
+	"\x05owner\x18\x05 \x01(\tB\x04л\x18\tH\x00R\x05owner\x88\x01\x01B\b\n" +
+	"\x06_owner\"\xce\x03\n" +
 	"\aCompare\x12\x12\n" +
 	"\x03key\x18\x01 \x01(\fH\x00R\x03key\x12+\n" +
 	"\x05range\x18\x02 \x01(\v2\x13.kvraft.v1.KeyRangeH\x00R\x05range\x127\n" +
@@ -3509,7 +3829,7 @@ const file_kvraft_v1_kv_proto_rawDesc = "" +
 	"\tEventKind\x12\x1a\n" +
 	"\x16EVENT_KIND_UNSPECIFIED\x10\x00\x12\x12\n" +
 	"\x0eEVENT_KIND_PUT\x10\x01\x12\x15\n" +
-	"\x11EVENT_KIND_DELETE\x10\x022\xc3\b\n" +
+	"\x11EVENT_KIND_DELETE\x10\x022\xab\t\n" +
 	"\tKvService\x12C\n" +
 	"\x03Put\x12\x15.kvraft.v1.PutRequest\x1a\x16.kvraft.v1.PutResponse\"\r\xaa\xbb\x18\t\n" +
 	"\x03key\x18\x02 \x01\x12D\n" +
@@ -3522,7 +3842,9 @@ const file_kvraft_v1_kv_proto_rawDesc = "" +
 	"\x05Range\x12\x17.kvraft.v1.RangeRequest\x1a\x18.kvraft.v1.RangeResponse\"\x10\xaa\xbb\x18\t\n" +
 	"\x05range\x18\x01\x90\x02\x01\x12`\n" +
 	"\vStreamRange\x12\x1d.kvraft.v1.StreamRangeRequest\x1a\x1e.kvraft.v1.StreamRangeResponse\"\x10\xaa\xbb\x18\t\n" +
-	"\x05range\x18\x01\x90\x02\x010\x01\x12a\n" +
+	"\x05range\x18\x01\x90\x02\x010\x01\x12f\n" +
+	"\rListOwnedKeys\x12\x1f.kvraft.v1.ListOwnedKeysRequest\x1a .kvraft.v1.ListOwnedKeysResponse\"\x12\xaa\xbb\x18\v\n" +
+	"\x05range\x18\x01(\t\x90\x02\x01\x12a\n" +
 	"\rCompareAndSet\x12\x1f.kvraft.v1.CompareAndSetRequest\x1a .kvraft.v1.CompareAndSetResponse\"\r\xaa\xbb\x18\t\n" +
 	"\x03key\x18\x02 \x01\x12K\n" +
 	"\x05Touch\x12\x17.kvraft.v1.TouchRequest\x1a\x18.kvraft.v1.TouchResponse\"\x0f\xaa\xbb\x18\v\n" +
@@ -3550,7 +3872,7 @@ func file_kvraft_v1_kv_proto_rawDescGZIP() []byte {
 }
 
 var file_kvraft_v1_kv_proto_enumTypes = make([]protoimpl.EnumInfo, 2)
-var file_kvraft_v1_kv_proto_msgTypes = make([]protoimpl.MessageInfo, 39)
+var file_kvraft_v1_kv_proto_msgTypes = make([]protoimpl.MessageInfo, 42)
 var file_kvraft_v1_kv_proto_goTypes = []any{
 	(EventKind)(0),                   // 0: kvraft.v1.EventKind
 	(Compare_Relation)(0),            // 1: kvraft.v1.Compare.Relation
@@ -3570,141 +3892,151 @@ var file_kvraft_v1_kv_proto_goTypes = []any{
 	(*RangeResponse)(nil),            // 15: kvraft.v1.RangeResponse
 	(*StreamRangeRequest)(nil),       // 16: kvraft.v1.StreamRangeRequest
 	(*StreamRangeResponse)(nil),      // 17: kvraft.v1.StreamRangeResponse
-	(*CompareAndSetRequest)(nil),     // 18: kvraft.v1.CompareAndSetRequest
-	(*CompareAndSetResponse)(nil),    // 19: kvraft.v1.CompareAndSetResponse
-	(*TouchRequest)(nil),             // 20: kvraft.v1.TouchRequest
-	(*TouchResponse)(nil),            // 21: kvraft.v1.TouchResponse
-	(*IncrementRequest)(nil),         // 22: kvraft.v1.IncrementRequest
-	(*IncrementResponse)(nil),        // 23: kvraft.v1.IncrementResponse
-	(*WriteOperation)(nil),           // 24: kvraft.v1.WriteOperation
-	(*PutOperation)(nil),             // 25: kvraft.v1.PutOperation
-	(*DeleteOperation)(nil),          // 26: kvraft.v1.DeleteOperation
-	(*BatchWriteRequest)(nil),        // 27: kvraft.v1.BatchWriteRequest
-	(*BatchWriteResponse)(nil),       // 28: kvraft.v1.BatchWriteResponse
-	(*TxnRequest)(nil),               // 29: kvraft.v1.TxnRequest
-	(*Compare)(nil),                  // 30: kvraft.v1.Compare
-	(*TxnOperation)(nil),             // 31: kvraft.v1.TxnOperation
-	(*TxnResponse)(nil),              // 32: kvraft.v1.TxnResponse
-	(*TxnResult)(nil),                // 33: kvraft.v1.TxnResult
-	(*WatchRequest)(nil),             // 34: kvraft.v1.WatchRequest
-	(*WatchCreate)(nil),              // 35: kvraft.v1.WatchCreate
-	(*WatchCancel)(nil),              // 36: kvraft.v1.WatchCancel
-	(*WatchProgress)(nil),            // 37: kvraft.v1.WatchProgress
-	(*Event)(nil),                    // 38: kvraft.v1.Event
-	(*WatchResponse)(nil),            // 39: kvraft.v1.WatchResponse
-	(*WatchCanceled)(nil),            // 40: kvraft.v1.WatchCanceled
-	(*timestamppb.Timestamp)(nil),    // 41: google.protobuf.Timestamp
-	(*RequestId)(nil),                // 42: kvraft.v1.RequestId
-	(*durationpb.Duration)(nil),      // 43: google.protobuf.Duration
-	(*ResponseHeader)(nil),           // 44: kvraft.v1.ResponseHeader
-	(Consistency)(0),                 // 45: kvraft.v1.Consistency
+	(*ListOwnedKeysRequest)(nil),     // 18: kvraft.v1.ListOwnedKeysRequest
+	(*ListOwnedKeysResponse)(nil),    // 19: kvraft.v1.ListOwnedKeysResponse
+	(*OwnedKey)(nil),                 // 20: kvraft.v1.OwnedKey
+	(*CompareAndSetRequest)(nil),     // 21: kvraft.v1.CompareAndSetRequest
+	(*CompareAndSetResponse)(nil),    // 22: kvraft.v1.CompareAndSetResponse
+	(*TouchRequest)(nil),             // 23: kvraft.v1.TouchRequest
+	(*TouchResponse)(nil),            // 24: kvraft.v1.TouchResponse
+	(*IncrementRequest)(nil),         // 25: kvraft.v1.IncrementRequest
+	(*IncrementResponse)(nil),        // 26: kvraft.v1.IncrementResponse
+	(*WriteOperation)(nil),           // 27: kvraft.v1.WriteOperation
+	(*PutOperation)(nil),             // 28: kvraft.v1.PutOperation
+	(*DeleteOperation)(nil),          // 29: kvraft.v1.DeleteOperation
+	(*BatchWriteRequest)(nil),        // 30: kvraft.v1.BatchWriteRequest
+	(*BatchWriteResponse)(nil),       // 31: kvraft.v1.BatchWriteResponse
+	(*TxnRequest)(nil),               // 32: kvraft.v1.TxnRequest
+	(*Compare)(nil),                  // 33: kvraft.v1.Compare
+	(*TxnOperation)(nil),             // 34: kvraft.v1.TxnOperation
+	(*TxnResponse)(nil),              // 35: kvraft.v1.TxnResponse
+	(*TxnResult)(nil),                // 36: kvraft.v1.TxnResult
+	(*WatchRequest)(nil),             // 37: kvraft.v1.WatchRequest
+	(*WatchCreate)(nil),              // 38: kvraft.v1.WatchCreate
+	(*WatchCancel)(nil),              // 39: kvraft.v1.WatchCancel
+	(*WatchProgress)(nil),            // 40: kvraft.v1.WatchProgress
+	(*Event)(nil),                    // 41: kvraft.v1.Event
+	(*WatchResponse)(nil),            // 42: kvraft.v1.WatchResponse
+	(*WatchCanceled)(nil),            // 43: kvraft.v1.WatchCanceled
+	(*timestamppb.Timestamp)(nil),    // 44: google.protobuf.Timestamp
+	(*RequestId)(nil),                // 45: kvraft.v1.RequestId
+	(*durationpb.Duration)(nil),      // 46: google.protobuf.Duration
+	(*ResponseHeader)(nil),           // 47: kvraft.v1.ResponseHeader
+	(Consistency)(0),                 // 48: kvraft.v1.Consistency
 }
 var file_kvraft_v1_kv_proto_depIdxs = []int32{
-	41, // 0: kvraft.v1.KeyValue.expire_time:type_name -> google.protobuf.Timestamp
-	42, // 1: kvraft.v1.PutRequest.request_id:type_name -> kvraft.v1.RequestId
-	43, // 2: kvraft.v1.PutRequest.ttl:type_name -> google.protobuf.Duration
-	44, // 3: kvraft.v1.PutResponse.header:type_name -> kvraft.v1.ResponseHeader
+	44, // 0: kvraft.v1.KeyValue.expire_time:type_name -> google.protobuf.Timestamp
+	45, // 1: kvraft.v1.PutRequest.request_id:type_name -> kvraft.v1.RequestId
+	46, // 2: kvraft.v1.PutRequest.ttl:type_name -> google.protobuf.Duration
+	47, // 3: kvraft.v1.PutResponse.header:type_name -> kvraft.v1.ResponseHeader
 	2,  // 4: kvraft.v1.PutResponse.previous:type_name -> kvraft.v1.KeyValue
-	45, // 5: kvraft.v1.GetRequest.consistency:type_name -> kvraft.v1.Consistency
-	44, // 6: kvraft.v1.GetResponse.header:type_name -> kvraft.v1.ResponseHeader
+	48, // 5: kvraft.v1.GetRequest.consistency:type_name -> kvraft.v1.Consistency
+	47, // 6: kvraft.v1.GetResponse.header:type_name -> kvraft.v1.ResponseHeader
 	2,  // 7: kvraft.v1.GetResponse.kv:type_name -> kvraft.v1.KeyValue
-	42, // 8: kvraft.v1.DeleteRequest.request_id:type_name -> kvraft.v1.RequestId
-	44, // 9: kvraft.v1.DeleteResponse.header:type_name -> kvraft.v1.ResponseHeader
+	45, // 8: kvraft.v1.DeleteRequest.request_id:type_name -> kvraft.v1.RequestId
+	47, // 9: kvraft.v1.DeleteResponse.header:type_name -> kvraft.v1.ResponseHeader
 	2,  // 10: kvraft.v1.DeleteResponse.previous:type_name -> kvraft.v1.KeyValue
 	9,  // 11: kvraft.v1.DeleteRangeRequest.range:type_name -> kvraft.v1.KeyRange
-	42, // 12: kvraft.v1.DeleteRangeRequest.request_id:type_name -> kvraft.v1.RequestId
-	44, // 13: kvraft.v1.DeleteRangeResponse.header:type_name -> kvraft.v1.ResponseHeader
+	45, // 12: kvraft.v1.DeleteRangeRequest.request_id:type_name -> kvraft.v1.RequestId
+	47, // 13: kvraft.v1.DeleteRangeResponse.header:type_name -> kvraft.v1.ResponseHeader
 	9,  // 14: kvraft.v1.CompactRevisionsRequest.range:type_name -> kvraft.v1.KeyRange
-	42, // 15: kvraft.v1.CompactRevisionsRequest.request_id:type_name -> kvraft.v1.RequestId
-	44, // 16: kvraft.v1.CompactRevisionsResponse.header:type_name -> kvraft.v1.ResponseHeader
+	45, // 15: kvraft.v1.CompactRevisionsRequest.request_id:type_name -> kvraft.v1.RequestId
+	47, // 16: kvraft.v1.CompactRevisionsResponse.header:type_name -> kvraft.v1.ResponseHeader
 	9,  // 17: kvraft.v1.RangeRequest.range:type_name -> kvraft.v1.KeyRange
-	45, // 18: kvraft.v1.RangeRequest.consistency:type_name -> kvraft.v1.Consistency
-	44, // 19: kvraft.v1.RangeResponse.header:type_name -> kvraft.v1.ResponseHeader
+	48, // 18: kvraft.v1.RangeRequest.consistency:type_name -> kvraft.v1.Consistency
+	47, // 19: kvraft.v1.RangeResponse.header:type_name -> kvraft.v1.ResponseHeader
 	2,  // 20: kvraft.v1.RangeResponse.kvs:type_name -> kvraft.v1.KeyValue
 	9,  // 21: kvraft.v1.StreamRangeRequest.range:type_name -> kvraft.v1.KeyRange
-	45, // 22: kvraft.v1.StreamRangeRequest.consistency:type_name -> kvraft.v1.Consistency
-	44, // 23: kvraft.v1.StreamRangeResponse.header:type_name -> kvraft.v1.ResponseHeader
+	48, // 22: kvraft.v1.StreamRangeRequest.consistency:type_name -> kvraft.v1.Consistency
+	47, // 23: kvraft.v1.StreamRangeResponse.header:type_name -> kvraft.v1.ResponseHeader
 	2,  // 24: kvraft.v1.StreamRangeResponse.kvs:type_name -> kvraft.v1.KeyValue
-	42, // 25: kvraft.v1.CompareAndSetRequest.request_id:type_name -> kvraft.v1.RequestId
-	43, // 26: kvraft.v1.CompareAndSetRequest.ttl:type_name -> google.protobuf.Duration
-	44, // 27: kvraft.v1.CompareAndSetResponse.header:type_name -> kvraft.v1.ResponseHeader
-	2,  // 28: kvraft.v1.CompareAndSetResponse.current:type_name -> kvraft.v1.KeyValue
-	43, // 29: kvraft.v1.TouchRequest.ttl:type_name -> google.protobuf.Duration
-	42, // 30: kvraft.v1.TouchRequest.request_id:type_name -> kvraft.v1.RequestId
-	44, // 31: kvraft.v1.TouchResponse.header:type_name -> kvraft.v1.ResponseHeader
-	2,  // 32: kvraft.v1.TouchResponse.kv:type_name -> kvraft.v1.KeyValue
-	43, // 33: kvraft.v1.IncrementRequest.ttl:type_name -> google.protobuf.Duration
-	42, // 34: kvraft.v1.IncrementRequest.request_id:type_name -> kvraft.v1.RequestId
-	44, // 35: kvraft.v1.IncrementResponse.header:type_name -> kvraft.v1.ResponseHeader
-	41, // 36: kvraft.v1.IncrementResponse.expire_time:type_name -> google.protobuf.Timestamp
-	25, // 37: kvraft.v1.WriteOperation.put:type_name -> kvraft.v1.PutOperation
-	26, // 38: kvraft.v1.WriteOperation.delete:type_name -> kvraft.v1.DeleteOperation
-	43, // 39: kvraft.v1.PutOperation.ttl:type_name -> google.protobuf.Duration
-	24, // 40: kvraft.v1.BatchWriteRequest.operations:type_name -> kvraft.v1.WriteOperation
-	42, // 41: kvraft.v1.BatchWriteRequest.request_id:type_name -> kvraft.v1.RequestId
-	44, // 42: kvraft.v1.BatchWriteResponse.header:type_name -> kvraft.v1.ResponseHeader
-	30, // 43: kvraft.v1.TxnRequest.compares:type_name -> kvraft.v1.Compare
-	31, // 44: kvraft.v1.TxnRequest.success:type_name -> kvraft.v1.TxnOperation
-	31, // 45: kvraft.v1.TxnRequest.failure:type_name -> kvraft.v1.TxnOperation
-	42, // 46: kvraft.v1.TxnRequest.request_id:type_name -> kvraft.v1.RequestId
-	9,  // 47: kvraft.v1.Compare.range:type_name -> kvraft.v1.KeyRange
-	1,  // 48: kvraft.v1.Compare.relation:type_name -> kvraft.v1.Compare.Relation
-	3,  // 49: kvraft.v1.TxnOperation.put:type_name -> kvraft.v1.PutRequest
-	7,  // 50: kvraft.v1.TxnOperation.delete:type_name -> kvraft.v1.DeleteRequest
-	10, // 51: kvraft.v1.TxnOperation.delete_range:type_name -> kvraft.v1.DeleteRangeRequest
-	5,  // 52: kvraft.v1.TxnOperation.get:type_name -> kvraft.v1.GetRequest
-	14, // 53: kvraft.v1.TxnOperation.range:type_name -> kvraft.v1.RangeRequest
-	29, // 54: kvraft.v1.TxnOperation.txn:type_name -> kvraft.v1.TxnRequest
-	44, // 55: kvraft.v1.TxnResponse.header:type_name -> kvraft.v1.ResponseHeader
-	33, // 56: kvraft.v1.TxnResponse.results:type_name -> kvraft.v1.TxnResult
-	4,  // 57: kvraft.v1.TxnResult.put:type_name -> kvraft.v1.PutResponse
-	8,  // 58: kvraft.v1.TxnResult.delete:type_name -> kvraft.v1.DeleteResponse
-	11, // 59: kvraft.v1.TxnResult.delete_range:type_name -> kvraft.v1.DeleteRangeResponse
-	6,  // 60: kvraft.v1.TxnResult.get:type_name -> kvraft.v1.GetResponse
-	15, // 61: kvraft.v1.TxnResult.range:type_name -> kvraft.v1.RangeResponse
-	32, // 62: kvraft.v1.TxnResult.txn:type_name -> kvraft.v1.TxnResponse
-	35, // 63: kvraft.v1.WatchRequest.create:type_name -> kvraft.v1.WatchCreate
-	36, // 64: kvraft.v1.WatchRequest.cancel:type_name -> kvraft.v1.WatchCancel
-	37, // 65: kvraft.v1.WatchRequest.progress:type_name -> kvraft.v1.WatchProgress
-	9,  // 66: kvraft.v1.WatchCreate.range:type_name -> kvraft.v1.KeyRange
-	0,  // 67: kvraft.v1.WatchCreate.exclude:type_name -> kvraft.v1.EventKind
-	0,  // 68: kvraft.v1.Event.kind:type_name -> kvraft.v1.EventKind
-	2,  // 69: kvraft.v1.Event.kv:type_name -> kvraft.v1.KeyValue
-	2,  // 70: kvraft.v1.Event.previous:type_name -> kvraft.v1.KeyValue
-	44, // 71: kvraft.v1.WatchResponse.header:type_name -> kvraft.v1.ResponseHeader
-	40, // 72: kvraft.v1.WatchResponse.canceled:type_name -> kvraft.v1.WatchCanceled
-	38, // 73: kvraft.v1.WatchResponse.events:type_name -> kvraft.v1.Event
-	3,  // 74: kvraft.v1.KvService.Put:input_type -> kvraft.v1.PutRequest
-	5,  // 75: kvraft.v1.KvService.Get:input_type -> kvraft.v1.GetRequest
-	7,  // 76: kvraft.v1.KvService.Delete:input_type -> kvraft.v1.DeleteRequest
-	10, // 77: kvraft.v1.KvService.DeleteRange:input_type -> kvraft.v1.DeleteRangeRequest
-	14, // 78: kvraft.v1.KvService.Range:input_type -> kvraft.v1.RangeRequest
-	16, // 79: kvraft.v1.KvService.StreamRange:input_type -> kvraft.v1.StreamRangeRequest
-	18, // 80: kvraft.v1.KvService.CompareAndSet:input_type -> kvraft.v1.CompareAndSetRequest
-	20, // 81: kvraft.v1.KvService.Touch:input_type -> kvraft.v1.TouchRequest
-	22, // 82: kvraft.v1.KvService.Increment:input_type -> kvraft.v1.IncrementRequest
-	27, // 83: kvraft.v1.KvService.BatchWrite:input_type -> kvraft.v1.BatchWriteRequest
-	29, // 84: kvraft.v1.KvService.Txn:input_type -> kvraft.v1.TxnRequest
-	12, // 85: kvraft.v1.KvService.CompactRevisions:input_type -> kvraft.v1.CompactRevisionsRequest
-	34, // 86: kvraft.v1.KvService.Watch:input_type -> kvraft.v1.WatchRequest
-	4,  // 87: kvraft.v1.KvService.Put:output_type -> kvraft.v1.PutResponse
-	6,  // 88: kvraft.v1.KvService.Get:output_type -> kvraft.v1.GetResponse
-	8,  // 89: kvraft.v1.KvService.Delete:output_type -> kvraft.v1.DeleteResponse
-	11, // 90: kvraft.v1.KvService.DeleteRange:output_type -> kvraft.v1.DeleteRangeResponse
-	15, // 91: kvraft.v1.KvService.Range:output_type -> kvraft.v1.RangeResponse
-	17, // 92: kvraft.v1.KvService.StreamRange:output_type -> kvraft.v1.StreamRangeResponse
-	19, // 93: kvraft.v1.KvService.CompareAndSet:output_type -> kvraft.v1.CompareAndSetResponse
-	21, // 94: kvraft.v1.KvService.Touch:output_type -> kvraft.v1.TouchResponse
-	23, // 95: kvraft.v1.KvService.Increment:output_type -> kvraft.v1.IncrementResponse
-	28, // 96: kvraft.v1.KvService.BatchWrite:output_type -> kvraft.v1.BatchWriteResponse
-	32, // 97: kvraft.v1.KvService.Txn:output_type -> kvraft.v1.TxnResponse
-	13, // 98: kvraft.v1.KvService.CompactRevisions:output_type -> kvraft.v1.CompactRevisionsResponse
-	39, // 99: kvraft.v1.KvService.Watch:output_type -> kvraft.v1.WatchResponse
-	87, // [87:100] is the sub-list for method output_type
-	74, // [74:87] is the sub-list for method input_type
-	74, // [74:74] is the sub-list for extension type_name
-	74, // [74:74] is the sub-list for extension extendee
-	0,  // [0:74] is the sub-list for field type_name
+	9,  // 25: kvraft.v1.ListOwnedKeysRequest.range:type_name -> kvraft.v1.KeyRange
+	48, // 26: kvraft.v1.ListOwnedKeysRequest.consistency:type_name -> kvraft.v1.Consistency
+	47, // 27: kvraft.v1.ListOwnedKeysResponse.header:type_name -> kvraft.v1.ResponseHeader
+	20, // 28: kvraft.v1.ListOwnedKeysResponse.keys:type_name -> kvraft.v1.OwnedKey
+	2,  // 29: kvraft.v1.OwnedKey.kv:type_name -> kvraft.v1.KeyValue
+	45, // 30: kvraft.v1.CompareAndSetRequest.request_id:type_name -> kvraft.v1.RequestId
+	46, // 31: kvraft.v1.CompareAndSetRequest.ttl:type_name -> google.protobuf.Duration
+	47, // 32: kvraft.v1.CompareAndSetResponse.header:type_name -> kvraft.v1.ResponseHeader
+	2,  // 33: kvraft.v1.CompareAndSetResponse.current:type_name -> kvraft.v1.KeyValue
+	46, // 34: kvraft.v1.TouchRequest.ttl:type_name -> google.protobuf.Duration
+	45, // 35: kvraft.v1.TouchRequest.request_id:type_name -> kvraft.v1.RequestId
+	47, // 36: kvraft.v1.TouchResponse.header:type_name -> kvraft.v1.ResponseHeader
+	2,  // 37: kvraft.v1.TouchResponse.kv:type_name -> kvraft.v1.KeyValue
+	46, // 38: kvraft.v1.IncrementRequest.ttl:type_name -> google.protobuf.Duration
+	45, // 39: kvraft.v1.IncrementRequest.request_id:type_name -> kvraft.v1.RequestId
+	47, // 40: kvraft.v1.IncrementResponse.header:type_name -> kvraft.v1.ResponseHeader
+	44, // 41: kvraft.v1.IncrementResponse.expire_time:type_name -> google.protobuf.Timestamp
+	28, // 42: kvraft.v1.WriteOperation.put:type_name -> kvraft.v1.PutOperation
+	29, // 43: kvraft.v1.WriteOperation.delete:type_name -> kvraft.v1.DeleteOperation
+	46, // 44: kvraft.v1.PutOperation.ttl:type_name -> google.protobuf.Duration
+	27, // 45: kvraft.v1.BatchWriteRequest.operations:type_name -> kvraft.v1.WriteOperation
+	45, // 46: kvraft.v1.BatchWriteRequest.request_id:type_name -> kvraft.v1.RequestId
+	47, // 47: kvraft.v1.BatchWriteResponse.header:type_name -> kvraft.v1.ResponseHeader
+	33, // 48: kvraft.v1.TxnRequest.compares:type_name -> kvraft.v1.Compare
+	34, // 49: kvraft.v1.TxnRequest.success:type_name -> kvraft.v1.TxnOperation
+	34, // 50: kvraft.v1.TxnRequest.failure:type_name -> kvraft.v1.TxnOperation
+	45, // 51: kvraft.v1.TxnRequest.request_id:type_name -> kvraft.v1.RequestId
+	9,  // 52: kvraft.v1.Compare.range:type_name -> kvraft.v1.KeyRange
+	1,  // 53: kvraft.v1.Compare.relation:type_name -> kvraft.v1.Compare.Relation
+	3,  // 54: kvraft.v1.TxnOperation.put:type_name -> kvraft.v1.PutRequest
+	7,  // 55: kvraft.v1.TxnOperation.delete:type_name -> kvraft.v1.DeleteRequest
+	10, // 56: kvraft.v1.TxnOperation.delete_range:type_name -> kvraft.v1.DeleteRangeRequest
+	5,  // 57: kvraft.v1.TxnOperation.get:type_name -> kvraft.v1.GetRequest
+	14, // 58: kvraft.v1.TxnOperation.range:type_name -> kvraft.v1.RangeRequest
+	32, // 59: kvraft.v1.TxnOperation.txn:type_name -> kvraft.v1.TxnRequest
+	47, // 60: kvraft.v1.TxnResponse.header:type_name -> kvraft.v1.ResponseHeader
+	36, // 61: kvraft.v1.TxnResponse.results:type_name -> kvraft.v1.TxnResult
+	4,  // 62: kvraft.v1.TxnResult.put:type_name -> kvraft.v1.PutResponse
+	8,  // 63: kvraft.v1.TxnResult.delete:type_name -> kvraft.v1.DeleteResponse
+	11, // 64: kvraft.v1.TxnResult.delete_range:type_name -> kvraft.v1.DeleteRangeResponse
+	6,  // 65: kvraft.v1.TxnResult.get:type_name -> kvraft.v1.GetResponse
+	15, // 66: kvraft.v1.TxnResult.range:type_name -> kvraft.v1.RangeResponse
+	35, // 67: kvraft.v1.TxnResult.txn:type_name -> kvraft.v1.TxnResponse
+	38, // 68: kvraft.v1.WatchRequest.create:type_name -> kvraft.v1.WatchCreate
+	39, // 69: kvraft.v1.WatchRequest.cancel:type_name -> kvraft.v1.WatchCancel
+	40, // 70: kvraft.v1.WatchRequest.progress:type_name -> kvraft.v1.WatchProgress
+	9,  // 71: kvraft.v1.WatchCreate.range:type_name -> kvraft.v1.KeyRange
+	0,  // 72: kvraft.v1.WatchCreate.exclude:type_name -> kvraft.v1.EventKind
+	0,  // 73: kvraft.v1.Event.kind:type_name -> kvraft.v1.EventKind
+	2,  // 74: kvraft.v1.Event.kv:type_name -> kvraft.v1.KeyValue
+	2,  // 75: kvraft.v1.Event.previous:type_name -> kvraft.v1.KeyValue
+	47, // 76: kvraft.v1.WatchResponse.header:type_name -> kvraft.v1.ResponseHeader
+	43, // 77: kvraft.v1.WatchResponse.canceled:type_name -> kvraft.v1.WatchCanceled
+	41, // 78: kvraft.v1.WatchResponse.events:type_name -> kvraft.v1.Event
+	3,  // 79: kvraft.v1.KvService.Put:input_type -> kvraft.v1.PutRequest
+	5,  // 80: kvraft.v1.KvService.Get:input_type -> kvraft.v1.GetRequest
+	7,  // 81: kvraft.v1.KvService.Delete:input_type -> kvraft.v1.DeleteRequest
+	10, // 82: kvraft.v1.KvService.DeleteRange:input_type -> kvraft.v1.DeleteRangeRequest
+	14, // 83: kvraft.v1.KvService.Range:input_type -> kvraft.v1.RangeRequest
+	16, // 84: kvraft.v1.KvService.StreamRange:input_type -> kvraft.v1.StreamRangeRequest
+	18, // 85: kvraft.v1.KvService.ListOwnedKeys:input_type -> kvraft.v1.ListOwnedKeysRequest
+	21, // 86: kvraft.v1.KvService.CompareAndSet:input_type -> kvraft.v1.CompareAndSetRequest
+	23, // 87: kvraft.v1.KvService.Touch:input_type -> kvraft.v1.TouchRequest
+	25, // 88: kvraft.v1.KvService.Increment:input_type -> kvraft.v1.IncrementRequest
+	30, // 89: kvraft.v1.KvService.BatchWrite:input_type -> kvraft.v1.BatchWriteRequest
+	32, // 90: kvraft.v1.KvService.Txn:input_type -> kvraft.v1.TxnRequest
+	12, // 91: kvraft.v1.KvService.CompactRevisions:input_type -> kvraft.v1.CompactRevisionsRequest
+	37, // 92: kvraft.v1.KvService.Watch:input_type -> kvraft.v1.WatchRequest
+	4,  // 93: kvraft.v1.KvService.Put:output_type -> kvraft.v1.PutResponse
+	6,  // 94: kvraft.v1.KvService.Get:output_type -> kvraft.v1.GetResponse
+	8,  // 95: kvraft.v1.KvService.Delete:output_type -> kvraft.v1.DeleteResponse
+	11, // 96: kvraft.v1.KvService.DeleteRange:output_type -> kvraft.v1.DeleteRangeResponse
+	15, // 97: kvraft.v1.KvService.Range:output_type -> kvraft.v1.RangeResponse
+	17, // 98: kvraft.v1.KvService.StreamRange:output_type -> kvraft.v1.StreamRangeResponse
+	19, // 99: kvraft.v1.KvService.ListOwnedKeys:output_type -> kvraft.v1.ListOwnedKeysResponse
+	22, // 100: kvraft.v1.KvService.CompareAndSet:output_type -> kvraft.v1.CompareAndSetResponse
+	24, // 101: kvraft.v1.KvService.Touch:output_type -> kvraft.v1.TouchResponse
+	26, // 102: kvraft.v1.KvService.Increment:output_type -> kvraft.v1.IncrementResponse
+	31, // 103: kvraft.v1.KvService.BatchWrite:output_type -> kvraft.v1.BatchWriteResponse
+	35, // 104: kvraft.v1.KvService.Txn:output_type -> kvraft.v1.TxnResponse
+	13, // 105: kvraft.v1.KvService.CompactRevisions:output_type -> kvraft.v1.CompactRevisionsResponse
+	42, // 106: kvraft.v1.KvService.Watch:output_type -> kvraft.v1.WatchResponse
+	93, // [93:107] is the sub-list for method output_type
+	79, // [79:93] is the sub-list for method input_type
+	79, // [79:79] is the sub-list for extension type_name
+	79, // [79:79] is the sub-list for extension extendee
+	0,  // [0:79] is the sub-list for field type_name
 }
 
 func init() { file_kvraft_v1_kv_proto_init() }
@@ -3714,16 +4046,25 @@ func file_kvraft_v1_kv_proto_init() {
 	}
 	file_kvraft_v1_common_proto_init()
 	file_kvraft_v1_operation_proto_init()
-	file_kvraft_v1_kv_proto_msgTypes[16].OneofWrappers = []any{
+	file_kvraft_v1_kv_proto_msgTypes[1].OneofWrappers = []any{}
+	file_kvraft_v1_kv_proto_msgTypes[3].OneofWrappers = []any{}
+	file_kvraft_v1_kv_proto_msgTypes[5].OneofWrappers = []any{}
+	file_kvraft_v1_kv_proto_msgTypes[8].OneofWrappers = []any{}
+	file_kvraft_v1_kv_proto_msgTypes[12].OneofWrappers = []any{}
+	file_kvraft_v1_kv_proto_msgTypes[14].OneofWrappers = []any{}
+	file_kvraft_v1_kv_proto_msgTypes[19].OneofWrappers = []any{
 		(*CompareAndSetRequest_Value)(nil),
 		(*CompareAndSetRequest_Delete)(nil),
 	}
-	file_kvraft_v1_kv_proto_msgTypes[20].OneofWrappers = []any{}
-	file_kvraft_v1_kv_proto_msgTypes[22].OneofWrappers = []any{
+	file_kvraft_v1_kv_proto_msgTypes[21].OneofWrappers = []any{}
+	file_kvraft_v1_kv_proto_msgTypes[23].OneofWrappers = []any{}
+	file_kvraft_v1_kv_proto_msgTypes[25].OneofWrappers = []any{
 		(*WriteOperation_Put)(nil),
 		(*WriteOperation_Delete)(nil),
 	}
-	file_kvraft_v1_kv_proto_msgTypes[28].OneofWrappers = []any{
+	file_kvraft_v1_kv_proto_msgTypes[28].OneofWrappers = []any{}
+	file_kvraft_v1_kv_proto_msgTypes[30].OneofWrappers = []any{}
+	file_kvraft_v1_kv_proto_msgTypes[31].OneofWrappers = []any{
 		(*Compare_Key)(nil),
 		(*Compare_Range)(nil),
 		(*Compare_Value)(nil),
@@ -3733,7 +4074,7 @@ func file_kvraft_v1_kv_proto_init() {
 		(*Compare_LeaseId)(nil),
 		(*Compare_Exists)(nil),
 	}
-	file_kvraft_v1_kv_proto_msgTypes[29].OneofWrappers = []any{
+	file_kvraft_v1_kv_proto_msgTypes[32].OneofWrappers = []any{
 		(*TxnOperation_Put)(nil),
 		(*TxnOperation_Delete)(nil),
 		(*TxnOperation_DeleteRange)(nil),
@@ -3741,7 +4082,7 @@ func file_kvraft_v1_kv_proto_init() {
 		(*TxnOperation_Range)(nil),
 		(*TxnOperation_Txn)(nil),
 	}
-	file_kvraft_v1_kv_proto_msgTypes[31].OneofWrappers = []any{
+	file_kvraft_v1_kv_proto_msgTypes[34].OneofWrappers = []any{
 		(*TxnResult_Put)(nil),
 		(*TxnResult_Delete)(nil),
 		(*TxnResult_DeleteRange)(nil),
@@ -3749,7 +4090,7 @@ func file_kvraft_v1_kv_proto_init() {
 		(*TxnResult_Range)(nil),
 		(*TxnResult_Txn)(nil),
 	}
-	file_kvraft_v1_kv_proto_msgTypes[32].OneofWrappers = []any{
+	file_kvraft_v1_kv_proto_msgTypes[35].OneofWrappers = []any{
 		(*WatchRequest_Create)(nil),
 		(*WatchRequest_Cancel)(nil),
 		(*WatchRequest_Progress)(nil),
@@ -3760,7 +4101,7 @@ func file_kvraft_v1_kv_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_kvraft_v1_kv_proto_rawDesc), len(file_kvraft_v1_kv_proto_rawDesc)),
 			NumEnums:      2,
-			NumMessages:   39,
+			NumMessages:   42,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -7,6 +7,9 @@
 // A write can set one of `lease_id`, `ttl` and `keep_expiry`. With none, the key is permanent. From
 // its deadline on, a key is missing for every read and write.
 //
+// A request with an `owner` uses that owner's own key space, which is in the cell of the user with
+// that ID. Such keys are at most 400 bytes, and have no leases or watches.
+//
 // An oversized field returns INVALID_ARGUMENT. gRPC itself rejects a request far above 4 MiB with
 // RESOURCE_EXHAUSTED.
 
@@ -37,6 +40,7 @@ const (
 	KvService_DeleteRange_FullMethodName      = "/kvraft.v1.KvService/DeleteRange"
 	KvService_Range_FullMethodName            = "/kvraft.v1.KvService/Range"
 	KvService_StreamRange_FullMethodName      = "/kvraft.v1.KvService/StreamRange"
+	KvService_ListOwnedKeys_FullMethodName    = "/kvraft.v1.KvService/ListOwnedKeys"
 	KvService_CompareAndSet_FullMethodName    = "/kvraft.v1.KvService/CompareAndSet"
 	KvService_Touch_FullMethodName            = "/kvraft.v1.KvService/Touch"
 	KvService_Increment_FullMethodName        = "/kvraft.v1.KvService/Increment"
@@ -66,6 +70,9 @@ type KvServiceClient interface {
 	// empty. A page holds up to 100 keys or 256 KiB, and must be read within 30 s. A node holds up to
 	// 256 read snapshots for streams, counts, exports and checks, and then returns OVERLOADED.
 	StreamRange(ctx context.Context, in *StreamRangeRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[StreamRangeResponse], error)
+	// Reads one page of the keys of all owners, such as for an export. An owner's keys are consecutive
+	// and ascending. It needs read access to all users. Each page has its own revision.
+	ListOwnedKeys(ctx context.Context, in *ListOwnedKeysRequest, opts ...grpc.CallOption) (*ListOwnedKeysResponse, error)
 	// Writes or deletes a key if its modification revision is the expected one.
 	CompareAndSet(ctx context.Context, in *CompareAndSetRequest, opts ...grpc.CallOption) (*CompareAndSetResponse, error)
 	// Gives a key a new deadline and returns it. The key's revisions and version stay, and watches see
@@ -171,6 +178,16 @@ func (c *kvServiceClient) StreamRange(ctx context.Context, in *StreamRangeReques
 // This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
 type KvService_StreamRangeClient = grpc.ServerStreamingClient[StreamRangeResponse]
 
+func (c *kvServiceClient) ListOwnedKeys(ctx context.Context, in *ListOwnedKeysRequest, opts ...grpc.CallOption) (*ListOwnedKeysResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(ListOwnedKeysResponse)
+	err := c.cc.Invoke(ctx, KvService_ListOwnedKeys_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 func (c *kvServiceClient) CompareAndSet(ctx context.Context, in *CompareAndSetRequest, opts ...grpc.CallOption) (*CompareAndSetResponse, error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(CompareAndSetResponse)
@@ -264,6 +281,9 @@ type KvServiceServer interface {
 	// empty. A page holds up to 100 keys or 256 KiB, and must be read within 30 s. A node holds up to
 	// 256 read snapshots for streams, counts, exports and checks, and then returns OVERLOADED.
 	StreamRange(*StreamRangeRequest, grpc.ServerStreamingServer[StreamRangeResponse]) error
+	// Reads one page of the keys of all owners, such as for an export. An owner's keys are consecutive
+	// and ascending. It needs read access to all users. Each page has its own revision.
+	ListOwnedKeys(context.Context, *ListOwnedKeysRequest) (*ListOwnedKeysResponse, error)
 	// Writes or deletes a key if its modification revision is the expected one.
 	CompareAndSet(context.Context, *CompareAndSetRequest) (*CompareAndSetResponse, error)
 	// Gives a key a new deadline and returns it. The key's revisions and version stay, and watches see
@@ -317,6 +337,9 @@ func (UnimplementedKvServiceServer) Range(context.Context, *RangeRequest) (*Rang
 }
 func (UnimplementedKvServiceServer) StreamRange(*StreamRangeRequest, grpc.ServerStreamingServer[StreamRangeResponse]) error {
 	return status.Error(codes.Unimplemented, "method StreamRange not implemented")
+}
+func (UnimplementedKvServiceServer) ListOwnedKeys(context.Context, *ListOwnedKeysRequest) (*ListOwnedKeysResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method ListOwnedKeys not implemented")
 }
 func (UnimplementedKvServiceServer) CompareAndSet(context.Context, *CompareAndSetRequest) (*CompareAndSetResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method CompareAndSet not implemented")
@@ -461,6 +484,24 @@ func _KvService_StreamRange_Handler(srv interface{}, stream grpc.ServerStream) e
 // This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
 type KvService_StreamRangeServer = grpc.ServerStreamingServer[StreamRangeResponse]
 
+func _KvService_ListOwnedKeys_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(ListOwnedKeysRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(KvServiceServer).ListOwnedKeys(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: KvService_ListOwnedKeys_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(KvServiceServer).ListOwnedKeys(ctx, req.(*ListOwnedKeysRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 func _KvService_CompareAndSet_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
 	in := new(CompareAndSetRequest)
 	if err := dec(in); err != nil {
@@ -602,6 +643,10 @@ var KvService_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "Range",
 			Handler:    _KvService_Range_Handler,
+		},
+		{
+			MethodName: "ListOwnedKeys",
+			Handler:    _KvService_ListOwnedKeys_Handler,
 		},
 		{
 			MethodName: "CompareAndSet",

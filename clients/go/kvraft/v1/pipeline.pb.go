@@ -489,7 +489,9 @@ type ReadBatch struct {
 	// Read consistency (default LINEARIZABLE).
 	Consistency Consistency `protobuf:"varint,2,opt,name=consistency,proto3,enum=kvraft.v1.Consistency" json:"consistency,omitempty"`
 	// Minimum revision to wait for with AT_LEAST consistency.
-	MinRevision   uint64 `protobuf:"varint,3,opt,name=min_revision,json=minRevision,proto3" json:"min_revision,omitempty"`
+	MinRevision uint64 `protobuf:"varint,3,opt,name=min_revision,json=minRevision,proto3" json:"min_revision,omitempty"`
+	// The owner of the keys, 1 to 64 bytes. Unset: the keys without an owner.
+	Owner         *string `protobuf:"bytes,4,opt,name=owner,proto3,oneof" json:"owner,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -543,6 +545,13 @@ func (x *ReadBatch) GetMinRevision() uint64 {
 		return x.MinRevision
 	}
 	return 0
+}
+
+func (x *ReadBatch) GetOwner() string {
+	if x != nil && x.Owner != nil {
+		return *x.Owner
+	}
+	return ""
 }
 
 // The response to one batch.
@@ -1380,11 +1389,13 @@ const file_kvraft_v1_pipeline_proto_rawDesc = "" +
 	"\x05touch\x18\n" +
 	" \x01(\v2\x17.kvraft.v1.TouchRequestH\x00R\x05touch\x12;\n" +
 	"\tincrement\x18\v \x01(\v2\x1b.kvraft.v1.IncrementRequestH\x00R\tincrementB\t\n" +
-	"\acommand\"\x83\x01\n" +
+	"\acommand\"\xae\x01\n" +
 	"\tReadBatch\x12\x19\n" +
 	"\x04keys\x18\x01 \x03(\fB\x05\xe0\xbb\x18\xe8\aR\x04keys\x128\n" +
 	"\vconsistency\x18\x02 \x01(\x0e2\x16.kvraft.v1.ConsistencyR\vconsistency\x12!\n" +
-	"\fmin_revision\x18\x03 \x01(\x04R\vminRevision\"\xa0\x02\n" +
+	"\fmin_revision\x18\x03 \x01(\x04R\vminRevision\x12\x1f\n" +
+	"\x05owner\x18\x04 \x01(\tB\x04л\x18\tH\x00R\x05owner\x88\x01\x01B\b\n" +
+	"\x06_owner\"\xa0\x02\n" +
 	"\x10PipelineResponse\x12\x10\n" +
 	"\x03tag\x18\x01 \x01(\x04R\x03tag\x121\n" +
 	"\x06header\x18\x02 \x01(\v2\x19.kvraft.v1.ResponseHeaderR\x06header\x120\n" +
@@ -1577,6 +1588,7 @@ func file_kvraft_v1_pipeline_proto_init() {
 		(*WriteCommand_Touch)(nil),
 		(*WriteCommand_Increment)(nil),
 	}
+	file_kvraft_v1_pipeline_proto_msgTypes[3].OneofWrappers = []any{}
 	file_kvraft_v1_pipeline_proto_msgTypes[5].OneofWrappers = []any{
 		(*WriteResult_Put)(nil),
 		(*WriteResult_Delete)(nil),

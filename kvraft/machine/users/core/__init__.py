@@ -6,6 +6,7 @@ registry, row_kinds      declarations of commands, and of rows and their timers
 exports                  the lines that a kind of row adds to a user's export
 effects, outbox          cross-owner effects, and where those for other cells wait
 erasing                  hides the users whose erasure is in progress
+owned_keys               the key-value space of each owner
 user_incarnations        the owners of a reused ID
 pending_effects          effects that their users see before they are applied
 placement                which rows this cell serves

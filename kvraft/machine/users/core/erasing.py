@@ -1,7 +1,7 @@
 """Hides the users whose erasure is in progress, so that commands and reads find none of their remaining rows.
 
     04 <S> 01 <user> 00 80      the `Progress` of the erasure
-    1c 0b <key of the user>     its index entry, which hides the user's rows
+    1c 0b <key of the user>     its index entry, which hides the user's rows and keys
     1c 0c <erasure ID>          when an erasure of several commands ended; zeros until then
 
 Only the erasure itself, moves, backups and the digest see these rows.
@@ -24,6 +24,7 @@ from kvraft.storage.interfaces import StateReader
 TAG = b"\x80"
 _ENDED = b"\x1c\x0c"
 _PROGRESS, _STAMP = struct.Struct(">QQB"), struct.Struct(">QQ")
+_USER_KIND, _HIDDEN_KINDS = bytes((USER,)), (USER, keys.RowKind.KEYS)
 _NO_USER = b"\xff"
 """No key begins with it."""
 
@@ -99,12 +100,15 @@ def _note_move(space: UserSpace, *_: object) -> None:
 
 def hides(state: StateReader, row_key: bytes) -> bool:
     """Returns whether a row belongs to a user who is being erased."""
-    user = _user_of(row_key)
-    return user is not _NO_USER and state.get(keys.erasing_key(user)) is not None
+    prefix = _user_of(row_key)
+    if prefix is _NO_USER:
+        return False
+    return state.get(keys.erasing_key(prefix[:3] + _USER_KIND + prefix[4:])) is not None
 
 
 def _user_of(row_key: bytes) -> bytes:
-    is_of_user = row_key.startswith(keys.OWNED[0]) and len(row_key) > 4 and row_key[3] == USER
+    """Returns the prefix of the user's rows, or of the user's keys, that a row is among."""
+    is_of_user = row_key.startswith(keys.OWNED[0]) and len(row_key) > 4 and row_key[3] in _HIDDEN_KINDS
     return keys.owner_prefix(row_key) if is_of_user else _NO_USER
 
 

@@ -34,6 +34,7 @@
     04 <S> 03 <user> 00 <body id> r             its reference count
     04 <S> 04 <lease> <user> 00 <device>        the sessions of a lease
     04 <S> 0a <lease> <user> 00 <device>        the sessions of a gateway lease
+    04 <S> 0b <owner> 00 <key>                  the keys of an owner (`owned_keys`)
     05 <generation 4> <S> <digest 16>           deduplication records of sends, and deletion records
     05 <generation 4> <S> <digest 16> <rev>     those of scheduled messages, by due time
     06 <S> <due> <user> 00 <device>             queues by deadline
@@ -129,6 +130,7 @@ class RowKind(IntEnum):
     MEDIA_LINK = 8
     PENDING_EFFECT = 9
     GATEWAY_SESSION = 10
+    KEYS = 11
     CHANGES = 16
 
 
@@ -159,6 +161,11 @@ def _owned(kind: bytes, owner: str) -> bytes:
 def user_key(user_id: str) -> bytes:
     """Returns the key of a user's row, which is the prefix of all the user's rows."""
     return _USER_KEYS.get(user_id) or binary.cached(_USER_KEYS, user_id, _owned(_USER, user_id))
+
+
+def keys_prefix(owner_id: str) -> bytes:
+    """Returns the prefix of the rows of an owner's keys."""
+    return _owned(bytes((RowKind.KEYS,)), owner_id)
 
 
 def erasing_key(user: bytes) -> bytes:

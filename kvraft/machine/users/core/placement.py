@@ -35,7 +35,7 @@ __all__ = ["SEQUENCE_FLOOR", "first_slot", "is_moving", "of_row", "served", "sha
 """Re-exported for features."""
 
 ALL_SHARDS = range(SHARDS)
-_OWNER_KINDS = (keys.RowKind.USER, keys.RowKind.GROUP, keys.RowKind.GROUP_HISTORY)
+_OWNER_KINDS = (keys.RowKind.USER, keys.RowKind.GROUP, keys.RowKind.GROUP_HISTORY, keys.RowKind.KEYS)
 
 
 def is_sharded(space: UserSpace) -> bool:
@@ -80,8 +80,8 @@ def table(state: StateReader) -> bytes | None:
 
 
 def owners(state: StateReader, shard: int) -> Iterator[bytes]:
-    """Yields the key prefix of each user, group and group history of a shard, and that of each slot's other
-    kinds of rows. The state may change meanwhile."""
+    """Yields the key prefix of each user, group, group history and owner of keys in a shard, and that of each
+    slot's other kinds of rows. The state may change meanwhile."""
     start, end = range_of(OWNERS, range(shard, shard + 1))
     while (found := next(state.scan(start, end), None)) is not None:
         is_owned = keys.kind_of_row(found[0]) in _OWNER_KINDS

@@ -31,7 +31,7 @@ class Pass(NamedTuple):
     its command."""
 
     rank: int
-    """Orders the passes, and with them the effects. It is unique, below 250, and stored in `erasing`."""
+    """Orders the passes, and with them the effects. It is unique, below 249, and stored in `erasing`."""
     prefix: bytes
     """What follows the user's key in the keys of these rows."""
     visit: Callable[[UserSpace, bytes, bytes], Iterable[int] | None]
@@ -76,13 +76,16 @@ def _key_deadline(row: bytes) -> int | None:
 def _expire_key(space: UserSpace, row_key: bytes) -> None:
     row = space.get(row_key)
     assert row is not None, "a timer fires only for a row that exists"
-    space.charge(work.of_row(row))
-    space.space.delete(kv_user_key(row_key), row)
+    if row_key.startswith(KV):
+        space.charge(work.of_row(row))
+        space.space.delete(kv_user_key(row_key), row)
+    else:  # it has an owner, so no watch sees it
+        space.delete(row_key, row)
 
 
-_KEYS = Kind(USER, b"", "keys", [Timer(KEY_TIMER, _key_deadline, _expire_key)])
-"""The key-value space. It belongs to no user, so it is not in `KINDS`."""
-timers.HANDLERS[KEY_TIMER] = _expire_key
+KEY_EXPIRY = Timer(KEY_TIMER, _key_deadline, _expire_key)
+_KEYS = Kind(USER, b"", "keys", [KEY_EXPIRY])
+"""The keys without an owner. They belong to no user, so this is not in `KINDS`."""
 
 
 def of_row(row_key: bytes) -> Kind | None:

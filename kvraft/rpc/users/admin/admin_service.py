@@ -14,6 +14,8 @@ from contextlib import aclosing, closing
 from datetime import UTC, datetime
 from functools import partial
 
+from kvraft.api.errors import RequestError
+from kvraft.api.reasons import Reason
 from kvraft.internal.v1 import command_pb2
 from kvraft.machine import features, shards
 from kvraft.machine.cells import erasure_notices
@@ -21,6 +23,7 @@ from kvraft.machine.users.accounts import quota_updates
 from kvraft.machine.users.auth import audit, revocations
 from kvraft.machine.users.check import StateCheck
 from kvraft.machine.users.core import erasing, keys, policy, quotas, rewrites
+from kvraft.machine.users.erasure import subject_row
 from kvraft.machine.users.history import sizes
 from kvraft.machine.users.media import media_rows
 from kvraft.node.serving import Serving
@@ -81,7 +84,8 @@ class AdminServicer(UserService):
 
     async def _export(self, view: StateReader, user_id: str) -> AsyncIterator[bytes]:
         """Yields the export in pieces of whole lines."""
-        user = user_of(view, user_id)
+        if (user := subject_row(view, user_id)) is None:
+            raise RequestError.of(Reason.USER_NOT_FOUND)
 
         async def read(part: Part) -> Step:
             await self._next_slice()  # many parts in a row may have no lines

@@ -17,6 +17,7 @@ from kvraft.internal.v1.cell_peer_pb2 import ReadRowsRequest, ReadRowsResponse
 from kvraft.internal.v1.command_pb2 import Command
 from kvraft.internal.v1.row_pb2 import SubscriptionsRow
 from kvraft.machine.results import UserDataResult
+from kvraft.machine.shards import HOME
 from kvraft.machine.users.changes import backlog, change_rows, subscriptions
 from kvraft.machine.users.core import keys
 from kvraft.rpc.core.context import Context
@@ -127,7 +128,7 @@ class ChangeServicer(UserService):
         if not cells.is_sharded:
             return []
         ends_at_s = loop.time() + COPY_WAIT_S
-        revision = _revision(await cells.read_home([keys.SUBSCRIPTIONS]))
+        revision = _revision(await cells.read_shard(HOME, [keys.SUBSCRIPTIONS]))
         shard_map = cells.shard_map()
         # The destination of a move may own no shard yet, but will have to record events.
         lagging = sorted({cells.cell_id, *shard_map.owners, *(each.destination for each in shard_map.moves)})

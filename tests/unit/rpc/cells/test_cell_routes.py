@@ -19,6 +19,7 @@ def test_reads_that_are_not_forwarded_are_those_that_reach_other_cells_themselve
         "GetShardMap",
         "GetShardUsage",
         "ListCells",
+        "ListOwnedKeys",
         "ListQueues",
         "ListSessions",
         "ListSubscriptions",

@@ -181,9 +181,12 @@ class Pipeline(Unary):
     async def call(self, request: Message, token: str) -> Outcome:
         if isinstance(request, kv_pb2.GetRequest):
             reads = {"consistency": request.consistency, "min_revision": request.min_revision}
+            reads |= {"owner": request.owner} if request.HasField("owner") else {}
             response = await self._exchange(token, reads={"keys": [request.key], **reads})
             if response.HasField("error"):
                 response.error.message = response.error.message.replace("ReadBatch", "Get")
+                if response.error.field == "reads.owner":
+                    return self._failure(response.error, "reads.owner", "owner")
                 return self._failure(response.error, "reads.keys[0]", "key")
             (value,) = response.values
             return kv_pb2.GetResponse(header=response.header, kv=value.kv if value.HasField("kv") else None)

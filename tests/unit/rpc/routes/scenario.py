@@ -33,6 +33,7 @@ class Scenario:
     async def run(self) -> None:
         await self._keys()
         await self._expiring_keys()
+        await self._owned_keys()
         await self._leases()
         await self._devices()
         await self._sends()
@@ -107,6 +108,25 @@ class Scenario:
         second = await self.ok("Increment", key=b"counter", delta=-3, ttl={"seconds": 1})
         assert (first.value, second.value, second.expire_time) == (1, -2, first.expire_time)
         await self.fails("COUNTER_OVERFLOW", "Increment", key=b"counter", delta=-(2**63))
+
+    async def _owned_keys(self) -> None:
+        ann, hour = {"owner": "ann"}, {"seconds": 3_600}
+        await self.ok("Put", key=b"session", value=b"ann's", **ann)
+        await self.ok("BatchWrite", operations=[{"put": {"key": b"cart"}}], **ann)
+        assert (await self.ok("Get", key=b"session", **ann)).kv.value == b"ann's"
+        assert not (await self.ok("Get", key=b"session", owner="ben")).HasField("kv")
+        assert (await self.ok("Touch", key=b"session", ttl=hour, **ann)).kv.value == b"ann's"
+        assert (await self.ok("Increment", key=b"counter", **ann)).value == 1
+        assert not (await self.ok("CompareAndSet", key=b"cart", value=b"v", **ann)).succeeded
+        read = await self.ok("Txn", success=[{"get": {"key": b"session"}}], **ann)
+        assert read.results[0].get.kv.value == b"ann's"
+        assert (await self.ok("Delete", key=b"cart", **ann)).deleted
+        assert [kv.key for kv in (await self.ok("Range", **ann)).kvs] == [b"counter", b"session"]
+        assert [each.owner for each in (await self.ok("ListOwnedKeys")).keys] == ["ann", "ann"]
+        assert (await self.ok("DeleteRange", range={"start": b"a"}, **ann)).deleted == 2
+        assert (await self.ok("Get", key=b"session")).kv.value == b"b"
+        await self.fails("INVALID_ARGUMENT", "Put", key=b"k", lease_id=1, **ann)
+        await self.fails("INVALID_ARGUMENT", "Get", key=b"k", owner="")
 
     async def _leases(self) -> None:
         for request_id in (None, *[{"idempotency_key": b"the key of a grant"}] * 2):

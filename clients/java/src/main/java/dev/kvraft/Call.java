@@ -66,7 +66,7 @@ final class Call {
         if (!LongPolls.waitOf(request).isZero()) {
             return null; // a pipeline would ignore the wait
         }
-        if (request instanceof GetRequest get && get.getMinRevision() == 0) {
+        if (request instanceof GetRequest get && get.getMinRevision() == 0 && !get.hasOwner()) {
             return new Call(null, get.getKey(), get.getConsistency(), GetResponse.getDefaultInstance(), nodes);
         }
         FieldDescriptor commandField = COMMAND_FIELDS.get(request.getDescriptorForType());

@@ -51,6 +51,7 @@ public final class Client implements AutoCloseable {
     private final Nodes nodes;
     private final Pipeline pipeline;
     private final Inboxes inboxes;
+    private final LevelCheck level;
     private final AtomicLong lastInbox = new AtomicLong();
 
     private Client(Builder builder, ScheduledThreadPoolExecutor loop) {
@@ -58,6 +59,7 @@ public final class Client implements AutoCloseable {
         nodes = new Nodes(builder.endpoints, builder.credentials(loop), builder.timeout, loop, callbacks);
         pipeline = new Pipeline(nodes);
         inboxes = new Inboxes(nodes);
+        level = new LevelCheck(nodes);
     }
 
     /**
@@ -204,6 +206,10 @@ public final class Client implements AutoCloseable {
         }
         if (nodes.isClosed) {
             return CompletableFuture.failedFuture(KvraftException.closed(false));
+        }
+        if (level.concerns(request)) {
+            Q waiting = request;
+            return level.require().thenCompose(_ -> call(method, waiting));
         }
         request = Attempts.withOwnKey(request);
         Call call = Call.of(method, request, nodes);

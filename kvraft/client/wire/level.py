@@ -1,0 +1,47 @@
+"""Keeps a request from the nodes of release 0.9.0, if they would ignore one of its fields."""
+
+from __future__ import annotations
+
+import asyncio
+
+from google.protobuf.message import Message
+
+from kvraft.api.key_requests import LEVEL, needs_level
+from kvraft.api.reasons import Reason
+from kvraft.client.errors import FailedPrecondition, Unavailable
+from kvraft.client.wire.failover import Failover
+from kvraft.client.wire.method import Method
+from kvraft.v1 import cluster_pb2
+
+_STATUS = Method("/kvraft.v1.ClusterService/Status", cluster_pb2.StatusResponse.FromString)
+_POLL_S = 0.05
+
+
+class LevelCheck:
+    """Whether a client's cluster has reached `LEVEL`. No older node can run in it from then on."""
+
+    __slots__ = ("_is_reached",)
+
+    def __init__(self) -> None:
+        self._is_reached = False
+
+    async def admit(self, failover: Failover, request: Message) -> None:
+        """Returns if a request may be sent. The first one that needs the level asks a node for it. Raises
+        KvraftError."""
+        if self._is_reached or not needs_level(request):
+            return
+        clock = asyncio.get_running_loop().time
+        ends_at_s = clock() + failover.timeout_s
+        while not (level := (await failover.call(_STATUS, cluster_pb2.StatusRequest())).feature_level):
+            if clock() >= ends_at_s:
+                raise Unavailable(
+                    "the cluster has not elected its first leader", reason=Reason.NO_LEADER.name
+                )
+            await asyncio.sleep(_POLL_S)
+        if level < LEVEL:
+            raise FailedPrecondition(
+                f"`owner`, `ttl` and `keep_expiry` need feature level {LEVEL}, and the cluster is at "
+                f"{level}; {Reason.FEATURE_LEVEL.advice}",
+                reason=Reason.FEATURE_LEVEL.name,
+            )
+        self._is_reached = True
