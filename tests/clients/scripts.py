@@ -233,21 +233,24 @@ async def is_taken_over(driver: Driver, cluster: LocalCluster) -> None:
 
 
 async def gets_past_a_poison_message(driver: Driver, cluster: LocalCluster) -> None:
-    """Each of 25 receivers hangs on its first message until the next one takes over."""
+    """Each of 25 receivers hangs on its first message, until it leaves or the next one takes over. Only a
+    worker that leaves counts a failure."""
     await connect(driver, cluster)
-    for user, is_worker in (("worker", True), ("person", False)):
+    for user, is_worker, leaves in (("worker", True, True), ("rival", True, False), ("person", False, True)):
         await driver.do("register", user_id=user, device_id="d")
         for name in ("poison", "healthy"):
             await driver.do("send", sender_id="ann", user_id=user, message_id=f"{name}-{user}", text=name)
         firsts, previous = set(), None
         for _ in range(25):
+            if previous is not None and leaves:
+                await previous.stop()
             receiver = driver.begin("receive", user_id=user, device_id="d", is_worker=is_worker)
             firsts.add((await receiver.event())["text"])
-            if previous is not None:
+            if previous is not None and not leaves:
                 await refused(previous.ended, "SESSION_SUPERSEDED", "no")
             previous = receiver
         await receiver.stop()
-        assert firsts == ({"poison", "healthy"} if is_worker else {"poison"})
+        assert firsts == ({"poison", "healthy"} if user == "worker" else {"poison"}), user
 
 
 async def refused(ending: Awaitable[object], reason: str, applied: str) -> None:
