@@ -9,6 +9,7 @@ import asyncio
 import tempfile
 import time
 from collections.abc import Awaitable, Callable, Sequence
+from contextlib import aclosing
 from pathlib import Path
 
 import click
@@ -88,8 +89,9 @@ async def _measure(cluster: kvraft_cluster.Cluster, case: str, count: int, ttl_s
 
 
 async def _await_deletion(client: Client, key: bytes, since_revision: int) -> None:
-    async with client.kv.watch(key, start_revision=since_revision, exclude=[EventKind.PUT]) as watch:
-        await anext(aiter(watch))
+    watch = client.kv.watch(key, start_revision=since_revision, exclude=[EventKind.PUT])
+    async with aclosing(watch.batches()) as deletions:
+        await anext(deletions)
 
 
 async def _measure_keys(cluster: kvraft_cluster.Cluster, count: int, ttl_s: float) -> str:

@@ -23,7 +23,7 @@ def test_status_has_a_row_for_every_endpoint_even_if_unreachable(run: Run, serve
     assert tuple(head.split()) == tuple(COLUMNS)
     assert first.split() == [
         server.endpoint, "1", "leader", "1", "3", "41", "40", "0",
-        "fedcba9876543210", "3.1", "MB", "5.2", "MB", "67.1", "MB", "9.8.7", "0", "none",
+        "fedcba9876543210", "3.1", "MB", "5.2", "MB", "67.1", "MB", "9.8.7", "8", "none",
     ]  # fmt: skip
     assert missing.split() == [dead, "-", "unreachable", "(CONNECT_FAILED)"]
     assert second.split()[:3] == [other.endpoint, "2", "follower"]
