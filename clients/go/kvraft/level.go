@@ -16,6 +16,9 @@ import (
 // keyLevel is the feature level of Owner, Ttl and KeepExpiry. A node of release 0.9.0 would ignore them.
 const keyLevel = 9
 
+// unknownLevel is what a new node reports until it has learned the cluster's level.
+const unknownLevel = 1
+
 // checkLevel refuses a request that needs keyLevel unless the cluster has reached it. No older node can run from
 // then on, so only the first such request asks a node.
 func (c *Client) checkLevel(ctx context.Context, request any) error {
@@ -27,7 +30,7 @@ func (c *Client) checkLevel(ctx context.Context, request any) error {
 		ctx, cancel = context.WithTimeout(ctx, c.nodes.timeout)
 		defer cancel()
 	}
-	for ; ; time.Sleep(50 * time.Millisecond) { // the level is 0 until the first election
+	for ; ; time.Sleep(50 * time.Millisecond) {
 		status, err := c.Cluster.Status(ctx, &kvraftv1.StatusRequest{})
 		switch {
 		case err != nil:
@@ -35,7 +38,7 @@ func (c *Client) checkLevel(ctx context.Context, request any) error {
 		case status.FeatureLevel >= keyLevel:
 			c.hasKeyLevel.Store(true)
 			return nil
-		case status.FeatureLevel > 0:
+		case status.FeatureLevel > unknownLevel:
 			return newError(FeatureLevel, codes.FailedPrecondition, fmt.Sprintf(
 				"Owner, Ttl and KeepExpiry need feature level %d, and the cluster is at %d", keyLevel, status.FeatureLevel))
 		}

@@ -11,6 +11,8 @@ import type { Nodes } from "./nodes.js";
 
 /** The feature level of `owner`, `ttl` and `keepExpiry`. A node of release 0.9.0 would ignore them. */
 const KEY_LEVEL = 9;
+/** What a new node reports until it has learned the cluster's level. */
+const UNKNOWN_LEVEL = 1;
 const POLL_MS = 50;
 
 /** Refuses the requests that need `KEY_LEVEL` until the cluster has reached it. No older node can run from then on. */
@@ -29,7 +31,7 @@ export class LevelCheck {
       const { featureLevel } = await invoke(nodes, ClusterService.method.status, create(StatusRequestSchema), limits);
       this.#isReached ||= featureLevel >= KEY_LEVEL;
       if (this.#isReached) return;
-      if (featureLevel) {
+      if (featureLevel > UNKNOWN_LEVEL) {
         const message = `owner, ttl and keepExpiry need feature level ${KEY_LEVEL}, and the cluster is at ${featureLevel}`;
         throw new KvraftError("FEATURE_LEVEL", message, { code: Code.FailedPrecondition });
       }

@@ -15,6 +15,8 @@ from kvraft.v1 import cluster_pb2
 
 _STATUS = Method("/kvraft.v1.ClusterService/Status", cluster_pb2.StatusResponse.FromString)
 _POLL_S = 0.05
+_UNKNOWN_LEVEL = 1
+"""What a new node reports until it has learned the cluster's level."""
 
 
 class LevelCheck:
@@ -32,7 +34,8 @@ class LevelCheck:
             return
         clock = asyncio.get_running_loop().time
         ends_at_s = clock() + failover.timeout_s
-        while not (level := (await failover.call(_STATUS, cluster_pb2.StatusRequest())).feature_level):
+        request = cluster_pb2.StatusRequest()
+        while (level := (await failover.call(_STATUS, request)).feature_level) <= _UNKNOWN_LEVEL:
             if clock() >= ends_at_s:
                 raise Unavailable(
                     "the cluster has not elected its first leader", reason=Reason.NO_LEADER.name

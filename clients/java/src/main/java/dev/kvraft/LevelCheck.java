@@ -22,6 +22,9 @@ final class LevelCheck {
     /** The feature level of {@code owner}, {@code ttl} and {@code keep_expiry}. A node of 0.9.0 would ignore them. */
     private static final int KEY_LEVEL = 9;
 
+    /** What a new node reports until it has learned the cluster's level. */
+    private static final int UNKNOWN_LEVEL = 1;
+
     private static final long POLL_MS = 50;
 
     private final Nodes nodes;
@@ -51,7 +54,7 @@ final class LevelCheck {
             isReached = true;
             return CompletableFuture.completedFuture(null);
         }
-        if (level > 0) {
+        if (level > UNKNOWN_LEVEL) {
             String message = "owner, ttl and keep_expiry need feature level %d, and the cluster is at %d";
             throw new KvraftException(
                     Reason.FEATURE_LEVEL, Status.Code.FAILED_PRECONDITION, message.formatted(KEY_LEVEL, level), false);
