@@ -146,13 +146,13 @@ QUEUE_MESSAGES_MAX = 10_000
 QUEUE_BYTES_MAX = 64 << 20
 """Maximum size of a device's queue."""
 BACKLOG_JOBS_DEFAULT = 1_000_000
-"""Maximum jobs in a queue, unless the operator sets another number."""
+"""Maximum jobs of one sender in a queue, unless the operator sets another number."""
 BACKLOG_JOBS_MIN = 1_000
 """The lowest number that `kvctl quota set --backlog` accepts."""
 BACKLOG_JOBS_MAX = 5_000_000
 """The highest such number."""
-BACKLOG_BYTES_MAX = 2 << 30
-"""Maximum size of the jobs in a queue."""
+BACKLOG_BYTES_MAX = 3 << 30
+"""Maximum size of the jobs in a queue. One sender can use half of it."""
 LEASED_MESSAGES_MAX = 256
 """Maximum messages in one lease."""
 MESSAGE_LEASE_MS_DEFAULT = 30_000

@@ -83,7 +83,7 @@ def _size(_context: click.Context, _option: click.Parameter, size: int | None) -
     "backlog_jobs",
     type=click.IntRange(BACKLOG_JOBS_MIN, BACKLOG_JOBS_MAX),
     metavar="JOBS",
-    help=f"Jobs that services can store in one queue (initially {BACKLOG_JOBS_DEFAULT:,}).",
+    help=f"Jobs that one sender can store in one queue (initially {BACKLOG_JOBS_DEFAULT:,}).",
 )
 @click.option(
     "--user-history",
@@ -197,7 +197,7 @@ def _policies(result: QuotasResult | UpdateQuotasResult) -> Iterator[str]:
     if result.history_retention.max_age_s or result.history_retention.max_messages:
         yield f"the default retention of history is {describe(result.history_retention)}"
     if result.backlog_jobs not in (0, BACKLOG_JOBS_DEFAULT):
-        yield f"a queue holds {result.backlog_jobs:,} jobs"
+        yield f"a queue holds {result.backlog_jobs:,} jobs of one sender"
     if result.evict_history:
         yield "at a quota, the oldest history makes room for new messages"
     if result.evict_reactions:

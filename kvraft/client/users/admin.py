@@ -305,7 +305,7 @@ class Admin:
         After `absent_after_s` of inactivity (1 s to 30 days; 0: never), the queue of a device that
         synchronizes omits what history can supply.
 
-        `backlog_jobs` (1,000 to 5,000,000) limits the jobs in each queue."""
+        `backlog_jobs` (1,000 to 5,000,000) limits the jobs of one sender in each queue."""
         request = admin_pb2.UpdateQuotasRequest()
         for name, value in (
             ("queue_share_percent", queue_share_percent),

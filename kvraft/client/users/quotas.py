@@ -73,7 +73,7 @@ class QuotasResult:
     history_retention: Retention = field(default_factory=Retention)
     """The retention of users and groups that have set none. A limit that is None does not apply."""
     backlog_jobs: int = 0
-    """Maximum jobs in a queue. 0 below feature level 9."""
+    """Maximum jobs of one sender in a queue. 0 below feature level 9."""
 
     @classmethod
     def of(cls, message: admin_pb2.GetQuotasResponse, header: Header | None = None) -> QuotasResult:
@@ -106,7 +106,7 @@ class UpdateQuotasResult:
     history_retention: Retention = field(default_factory=Retention)
     """The retention of users and groups that have set none."""
     backlog_jobs: int = 0
-    """Maximum jobs in a queue."""
+    """Maximum jobs of one sender in a queue."""
 
     @classmethod
     def of(cls, message: admin_pb2.UpdateQuotasResponse, header: Header | None = None) -> UpdateQuotasResult:

@@ -21,7 +21,7 @@ async def full_queue(story: Story) -> None:
     await phone.network.go_down()
     sent = 40
     for number in range(1, sent + 1):
-        await story.admin.messages.send("support", to="ann", text="x" * 60_000, sender_device_id="desk")
+        await story.admin.messages.send("support", to="ann", text="x" * 60_000)
 
         async def has_arrived(count: int = number) -> bool:
             return len(laptop.announced) == count

@@ -81,7 +81,7 @@ def absent_after_ms(state: StateReader) -> int:
 
 
 def backlog_jobs(state: StateReader) -> int:
-    """Returns the maximum number of jobs in a queue (`queues.queue_quotas`)."""
+    """Returns the maximum number of one sender's jobs in a queue (`queues.queue_quotas`)."""
     row = state.get(keys.BACKLOG_JOBS)
     return BACKLOG_JOBS_DEFAULT if row is None else int.from_bytes(row)
 

@@ -246,7 +246,10 @@ def _queue(
     is_job = _is_job(space, message)
     for device_id in to.device_ids:
         queue = OpenQueue(space, to.user_id, device_id)
-        has_room = queue.admits_job(size_bytes) if is_job else queue.admits(message, size_bytes)
+        if is_job:
+            has_room = queue.admits_from_service(message, size_bytes)
+        else:
+            has_room = queue.admits(message, size_bytes)
         (accepting if has_room else full).append(queue)
     if full and not accepting and not _needs_no_queue(space, message):
         return None
@@ -274,7 +277,7 @@ def _queue(
 
 
 def _is_job(space: UserSpace, message: Outgoing) -> bool:
-    """Returns whether a direct message is a job (`queue_quotas`)."""
+    """Returns whether a direct message is a job for the devices that are job queues (`queue_quotas`)."""
     if message.sender_device_id or message.keep_history or space.level < features.JOB_QUEUES:
         return False
     return not space.space.caller.name.startswith(END_USER)

@@ -8,7 +8,7 @@ number is accounted for. A queue must not be open twice at the same time.
 from __future__ import annotations
 
 from kvraft.api import binary
-from kvraft.api.limits import BACKLOG_BYTES_MAX, QUEUE_UNCOUNTED_BYTES_MAX, QUEUE_UNCOUNTED_MESSAGES_MAX
+from kvraft.api.limits import QUEUE_UNCOUNTED_BYTES_MAX, QUEUE_UNCOUNTED_MESSAGES_MAX
 from kvraft.machine import features, plain
 from kvraft.machine.plain import DEFAULT_TIMES, Outgoing, Times
 from kvraft.machine.users.core import keys, quotas
@@ -111,14 +111,22 @@ class OpenQueue:
             self._sources = sources
         return True
 
-    def admits_job(self, size_bytes: int) -> bool:
-        """Like `admits`, for a job (`queue_quotas`)."""
-        if not self.row.jobs and self._is_short():
-            return self.has_room(size_bytes)
-        if not queue_quotas.has_room_for_job(self._space.state, self.row, size_bytes):
+    def admits_from_service(self, message: Outgoing, size_bytes: int) -> bool:
+        """Like `admits`, for a message that is a job if the device is a job queue (`queue_quotas`)."""
+        row, state = self.row, self._space.state
+        is_uncounted = not row.jobs and self._is_short()
+        if is_uncounted or not queue_quotas.takes_jobs(state, (self.user_id, self.device_id), row):
+            return self.admits(message, size_bytes)
+        sources = queue_quotas.job_sources(message.sender_id)
+        has_share = queue_quotas.is_within_job_share(state, self.key, row, sources, (1, size_bytes))
+        if not (has_share and self.admits_job(size_bytes)):
             return False
-        self._sources = queue_quotas.JOBS
+        self._sources = sources
         return True
+
+    def admits_job(self, size_bytes: int) -> bool:
+        """Like `has_room`, for a job."""
+        return queue_quotas.has_room_for_job(self._space.state, self.row, size_bytes)
 
     def _is_short(self) -> bool:
         """Returns whether the queue skips the quotas, because counting costs a row for each message."""
@@ -129,11 +137,11 @@ class OpenQueue:
 
     def count_usage(self, sources: bytes, messages: int, size_bytes: int) -> None:
         """Changes how much of the queue these sources use."""
-        if sources == queue_quotas.JOBS:
+        if sources.startswith(queue_quotas.JOBS):
             self.row.jobs += messages
             self.row.job_bytes += size_bytes
-        else:
-            queue_quotas.add(self._space, self.key, sources, messages, size_bytes)
+            sources = sources.removeprefix(queue_quotas.JOBS)
+        queue_quotas.add(self._space, self.key, sources, messages, size_bytes)
 
     def may_grow(self, entry: EntryRow, growth: int) -> bool:
         """Returns whether the queue's limits and quotas allow a queued or scheduled entry to grow."""
@@ -141,8 +149,8 @@ class OpenQueue:
         percent = quotas.of(state).queue_share_percent or 100
         if growth <= 0:
             return True
-        if entry.sources == queue_quotas.JOBS:
-            return row.job_bytes + growth <= BACKLOG_BYTES_MAX
+        if entry.sources.startswith(queue_quotas.JOBS):
+            return queue_quotas.is_within_job_share(state, self.key, row, entry.sources, (0, growth))
         if used_bytes(row) + growth > queues.BYTES_MAX:
             return False
         return queue_quotas.have_room(state, self.key, row, entry.sources, percent, (0, growth))

@@ -178,10 +178,9 @@ class QueueCheck:
             self._misplaced(f"the index row {index_key[len(self._key) :].hex()} is missing")
 
     def _count_usage(self, entry: EntryRow) -> None:
-        if entry.sources == queue_quotas.JOBS:
+        if entry.sources.startswith(queue_quotas.JOBS):
             self._counts.update(jobs=1, job_bytes=entry.size_bytes)
-            return
-        for source in queue_quotas.split(entry.sources):
+        for source in queue_quotas.split(entry.sources.removeprefix(queue_quotas.JOBS)):
             self._usage.update({(source, "messages"): 1, (source, "bytes"): entry.size_bytes})
 
     def _body(self, entry: EntryRow) -> None:

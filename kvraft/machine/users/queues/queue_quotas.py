@@ -8,8 +8,9 @@ Its sender gets only half a quota, which leaves the rest of the group's to the o
 Counting costs a row per message, so it begins only once a queue has a backlog. Each counted entry names its
 sources, and each source has a row with its number of messages and bytes.
 
-A *job* is a direct message that a service sends without a sender's device and without history. Jobs share
-the source `JOBS`, which the queue's row counts. It has its own limit, and takes no room from other sources.
+A *job* is a direct message that a service sends without a sender's device and without history, to a device
+that no person uses. Its sources are `JOBS`, which the queue's row counts, and its sender. Jobs have their own
+room, of which a sender may use half of what all others leave.
 """
 
 from __future__ import annotations
@@ -23,6 +24,7 @@ from kvraft.api import binary
 from kvraft.api.binary import Layout
 from kvraft.api.limits import BACKLOG_BYTES_MAX, QUEUE_UNCOUNTED_MESSAGES_MAX
 from kvraft.machine.users.core import keys, quotas
+from kvraft.machine.users.core.rows import Device, find_device, find_user
 from kvraft.machine.users.core.space import UserSpace
 from kvraft.machine.users.queues import queues
 from kvraft.machine.users.queues.queue_rows import QueueRow, used_bytes, used_messages
@@ -31,6 +33,7 @@ from kvraft.storage.interfaces import StateReader
 JOBS = b"\xff" * 8
 _SOURCE_BYTES = 8
 _SENDERS: dict[str, bytes] = {}
+_JOB_SENDERS: dict[str, bytes] = {}
 _GROUPS: dict[str, bytes] = {}
 """Caches of sources. A message needs its own for each queue."""
 
@@ -51,6 +54,11 @@ def sources_of(sender_id: str, group_id: str) -> bytes:
     """Returns `EntryRow.sources` for a message. They are digests, so no ID outlives its user."""
     sender = _source(_SENDERS, "u", sender_id)
     return binary.joined(sender, _source(_GROUPS, "g", group_id)) if group_id else sender
+
+
+def job_sources(sender_id: str) -> bytes:
+    """Returns `EntryRow.sources` for a job. A sender's jobs are counted apart from their other messages."""
+    return binary.joined(JOBS, _source(_JOB_SENDERS, "j", sender_id))
 
 
 def _source(cache: dict[str, bytes], kind: str, name: str) -> bytes:
@@ -98,11 +106,37 @@ def have_room(  # noqa: PLR0917
     return True
 
 
+def takes_jobs(state: StateReader, device: Device, queue: QueueRow) -> bool:
+    """Returns whether a device is a job queue: workers lease from it, or nobody has used it yet."""
+    if queue.push or state.get(keys.session_key(*device)) is not None:
+        return False
+    if queue.leased_seq > queue.purged_seq:  # a large purge also advances `leased_seq`
+        return True
+    if queue.acked and not queue.leased_seq:  # it pulls its messages
+        return False
+    found = find_user(state, device[0])
+    stored = None if found is None else find_device(found[0], device[1])
+    return stored is not None and not (stored.HasField("last_seen_time") or stored.HasField("login_time"))
+
+
 def has_room_for_job(state: StateReader, queue: QueueRow, size_bytes: int) -> bool:
-    """Returns whether another job fits. Those that were sent to a short queue are not marked as jobs, so that
-    many of the other messages count too."""
-    count = queue.jobs + min(used_messages(queue), QUEUE_UNCOUNTED_MESSAGES_MAX)
-    return count < quotas.backlog_jobs(state) and queue.job_bytes + size_bytes <= BACKLOG_BYTES_MAX
+    """Returns whether another job fits beside those of all senders."""
+    return queue.jobs < 2 * quotas.backlog_jobs(state) and queue.job_bytes + size_bytes <= BACKLOG_BYTES_MAX
+
+
+def is_within_job_share(
+    state: StateReader, queue_key: bytes, queue: QueueRow, sources: bytes, growth: tuple[int, int]
+) -> bool:
+    """Returns whether the sender of a job stays within their share with `growth`, in messages and bytes."""
+    more_messages, more_bytes = growth
+    usage = decode(state.get(_usage_key(queue_key, sources, 1)))
+    if not usage.messages:
+        return True
+    # The jobs that were sent to a short queue have no sources, so they may be this sender's.
+    own_jobs = usage.messages + min(used_messages(queue), QUEUE_UNCOUNTED_MESSAGES_MAX)
+    jobs_max = quotas.backlog_jobs(state) - (queue.jobs - usage.messages) // 2
+    bytes_max = (BACKLOG_BYTES_MAX - (queue.job_bytes - usage.size_bytes)) // 2
+    return own_jobs + more_messages <= jobs_max and usage.size_bytes + more_bytes <= bytes_max
 
 
 def has_large_backlog(queue: QueueRow) -> bool:

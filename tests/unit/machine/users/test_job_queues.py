@@ -12,7 +12,7 @@ from kvraft.internal.v1.command_pb2 import Command
 from kvraft.machine.users.core import keys
 from kvraft.machine.users.core.space import UserSpace
 from kvraft.machine.users.messages import leasing
-from kvraft.machine.users.queues import dead_letters, message_leases, queue_removals, queues
+from kvraft.machine.users.queues import dead_letters, message_leases, queue_quotas, queue_removals, queues
 from kvraft.machine.users.queues.dead_letters import ATTEMPTS_MAX
 from kvraft.v1 import admin_pb2, message_pb2, session_pb2
 from tests.unit.machine.users.message_store import MessageStore, check_laws
@@ -201,6 +201,51 @@ def test_the_backlog_has_its_own_limit(pool: Pool, monkeypatch: pytest.MonkeyPat
     assert pool.add(1_001)[-1] is Reason.QUEUE_FULL
     assert pool.queue().live == 1_000
     assert pool.send().device_results[0].seq == 1_001
+
+
+def test_a_sender_of_jobs_cannot_lock_out_another(pool: Pool) -> None:
+    pool.do("update_quotas", admin_pb2.UpdateQuotasRequest(backlog_jobs=1_000))
+    assert pool.add(1_001)[-1] is Reason.QUEUE_FULL
+    assert Reason.QUEUE_FULL not in [pool.send(sender_device_id="") for _ in range(300)]
+
+
+def test_large_jobs_cannot_lock_out_another_sender(pool: Pool, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(queue_quotas, "BACKLOG_BYTES_MAX", 1 << 20)
+    assert pool.add(40, payload=bytes(60_000))[-1] is Reason.QUEUE_FULL
+    sent = [pool.send(sender_device_id="", payload=bytes(60_000)) for _ in range(4)]
+    assert Reason.QUEUE_FULL not in sent
+
+
+def use(pool: Pool, how: str) -> None:
+    """Uses the device as a person would."""
+    if how == "pull":
+        pool.add(1)
+        pool.acknowledge(1)
+    elif how == "login":
+        pool.do("register_device", session_pb2.RegisterDeviceRequest(**QUEUE, login_time={"seconds": 1_000}))
+    else:
+        opened = pool.do("open_session", session_pb2.OpenSessionRequest(**QUEUE, lease_id=pool.grant()))
+        if how == "closed session":
+            pool.do("close_session", session_pb2.CloseSessionRequest(**QUEUE, epoch=opened.session.epoch))
+
+
+@pytest.mark.parametrize("how", ["session", "closed session", "pull", "login"])
+def test_relayed_messages_to_a_person_keep_their_share(
+    pool: Pool, monkeypatch: pytest.MonkeyPatch, how: str
+) -> None:
+    monkeypatch.setattr(queues, "MESSAGES_MAX", 400)
+    pool.do("update_quotas", admin_pb2.UpdateQuotasRequest(quotas={"queue_share_percent": 25}))
+    use(pool, how)
+    assert pool.add(400)[-1] is Reason.QUEUE_FULL
+    assert pool.send(sender_device_id="") is not Reason.QUEUE_FULL
+
+
+def test_a_lease_makes_a_receivers_device_a_job_queue(pool: Pool, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(queues, "MESSAGES_MAX", 400)
+    use(pool, "closed session")
+    pool.add(1)
+    pool.lease()
+    assert Reason.QUEUE_FULL not in pool.add(500)
 
 
 @pytest.mark.parametrize("sender", ["end user", "device", "level 8"])
