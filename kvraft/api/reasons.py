@@ -301,7 +301,7 @@ class Reason(ReasonRow):
     )
     ERASURE_IN_PROGRESS = _row(
         "UNAVAILABLE",
-        "the previous owner of the user ID is still being erased",
+        "the previous owner of the user ID, or the backlog of the removed device, is still being erased",
         "retry",
         action="repeat",
         number=112,
@@ -533,7 +533,7 @@ class Reason(ReasonRow):
         "FAILED_PRECONDITION",
         f"the write would remove more than {limits.QUEUE_MESSAGES_MAX:,} jobs or "
         f"{limits.QUEUE_BYTES_MAX >> 20} MiB at once",
-        "acknowledge fewer at a time, or purge the queue and retry when it is empty",
+        "acknowledge fewer at a time, or purge the queue",
         number=160,
     )
     SEQ_NOT_GIVEN = _row(

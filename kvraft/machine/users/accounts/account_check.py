@@ -21,7 +21,8 @@ from kvraft.machine.users.core.invariants import (
 from kvraft.machine.users.core.rows import find_device
 from kvraft.machine.users.history import journal
 from kvraft.machine.users.history.history_check import HistoryCheck
-from kvraft.machine.users.queues.queue_check import QueueCheck
+from kvraft.machine.users.queues import queue_removals
+from kvraft.machine.users.queues.queue_check import QueueCheck, count_abandoned
 from kvraft.v1 import contact_pb2, group_pb2, session_pb2
 
 _U64 = struct.Struct(">Q")
@@ -196,6 +197,9 @@ class UserCheck:
         check."""
         name, _, tail = rest.partition(b"\x00")
         device_id = name.decode()
+        if queue_removals.is_abandoned(self._report.state, self._user_id, device_id):
+            count_abandoned(self._report, tail, row)
+            return
         if self._queue is None or self._queue.device_id != device_id:
             if self._queue is not None:
                 self._queue.finish()

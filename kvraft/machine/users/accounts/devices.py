@@ -17,7 +17,7 @@ from kvraft.machine.users.core.row_kinds import USER, Kind, Pass
 from kvraft.machine.users.core.rows import choose_receipts, find_device, find_user, has_device, put_user
 from kvraft.machine.users.core.space import SessionEnd, UserSpace
 from kvraft.machine.users.push import push_tokens
-from kvraft.machine.users.queues import outcomes, queue_quotas, queues
+from kvraft.machine.users.queues import outcomes, queue_quotas, queue_removals, queues
 from kvraft.storage.interfaces import StateReader
 from kvraft.v1 import session_pb2, user_data_pb2
 
@@ -44,6 +44,8 @@ def register(
     if device is None:
         if len(user.devices) == DEVICES_MAX:
             return Failed(Reason.TOO_MANY_DEVICES)
+        if queue_removals.is_abandoned(space.state, request.user_id, request.device_id):
+            return Failed(Reason.ERASURE_IN_PROGRESS, name=request.user_id)
         device = user.devices.add(device_id=request.device_id, create_revision=space.revision)
         device.create_time.FromMilliseconds(space.clock_ms)
         user.device_set_revision = space.revision
@@ -122,6 +124,8 @@ def connect(
         current = sessions.find(space.state, user_id, request.device_id)
         if current is not None and current.epoch != request.previous_epoch:
             return Failed(Reason.SESSION_OPEN)
+    if request.may_register and queue_removals.is_abandoned(space.state, user_id, request.device_id):
+        return Failed(Reason.ERASURE_IN_PROGRESS, name=user_id)  # before it replaces another device
     if _needs_room(space.state, request) and (idle := idle_devices.choose(space, user_id)) is not None:
         return _replace(space, idle, request)
     return _connect(space, request)
@@ -182,8 +186,6 @@ def remove(space: UserSpace, request: session_pb2.RemoveDeviceRequest) -> Steps:
     user = found[0]
     if len(user.devices) == 1:
         return Failed(Reason.LAST_DEVICE)
-    if queue_quotas.has_large_backlog(queues.find(space.state, user_id, device_id)):
-        return Failed(Reason.BACKLOG_TOO_LARGE)
     is_logout = space.level >= features.REMOVAL_REVOKES and revocations.has_issuers(space.state)
     purged = yield from _remove(space, user_id, device, is_logout=is_logout)
     response = session_pb2.RemoveDeviceResponse(purged_messages=purged, device_set_revision=space.revision)
@@ -207,7 +209,10 @@ def _remove(
     yield queues.work_of(queues.find(space.state, user_id, device_id)) + log_work + directory_work
     push_tokens.remove(space, user_id, device_id)
     sessions.end(space, user_id, device_id, SessionEnd.REMOVED)
-    purged = yield from queues.remove(space, user_id, device_id)
+    if queue_quotas.has_large_backlog(queues.find(space.state, user_id, device_id)):
+        purged = queue_removals.abandon(space, user_id, device_id)
+    else:
+        purged = yield from queues.remove(space, user_id, device_id)
     yield from outcomes.remove(space, (user_id, device_id))
     prekeys.remove(space, user_id, device_id)
     # A revocation from before `DURABLE_REVOCATION` exists only in the user's row.

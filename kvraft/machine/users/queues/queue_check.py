@@ -205,6 +205,12 @@ class QueueCheck:
         self._report.found(MISPLACED_INDEX, self._subject, detail)
 
 
+def count_abandoned(report: Report, rest: bytes, row: bytes) -> None:
+    """Counts the reference to a shared body in a row of an abandoned queue (`queue_removals`)."""
+    if rest[:1] in (b"e", b"l", b"v") and (entry := EntryRow.decode(row)).body_id:
+        report.references[keys.body_key(entry.body_owner, entry.body_id)] += 1
+
+
 def check_body(report: Report, row_key: bytes, row: bytes) -> None:
     """Checks a body or its reference count, after all entries that can refer to it."""
     body_key, is_count = keys.body_of_row(row_key)

@@ -1,8 +1,12 @@
 """Removes the matching messages from a user's queues. A timer continues what exceeds a command's budget.
 
     04 <S> 01 <user> 00 a1 <number>       a `QueueRemovalRow`
+    04 <S> 01 <user> 00 a1 ff <device>    the same without ranges, for an abandoned queue
 
 Until then, a device can still receive the remaining messages, but no scheduled one among them comes due.
+
+An *abandoned* queue is the large backlog of a removed device. It has lost its own row, and the timer deletes
+the others. The device cannot register again before that is done.
 """
 
 from __future__ import annotations
@@ -13,6 +17,7 @@ from typing import Any
 
 from kvraft.internal.v1.cell_pb2 import QueueRemovalRow
 from kvraft.machine import features, work
+from kvraft.machine.keys import prefix_end
 from kvraft.machine.users.core import keys, timers
 from kvraft.machine.users.core.row_kinds import USER, Kind, Timer
 from kvraft.machine.users.core.space import UserSpace
@@ -20,6 +25,7 @@ from kvraft.machine.users.queues import queues
 from kvraft.machine.users.queues.open_queue import OpenQueue
 from kvraft.machine.users.queues.queue_rows import EntryRow
 from kvraft.machine.users.queues.queued_copies import Copy
+from kvraft.storage.interfaces import StateReader
 from kvraft.v1.admin_pb2 import MessageOutcome
 from kvraft.v1.message_pb2 import Message
 
@@ -79,9 +85,8 @@ class Removal:
             return False
         row_keys = (keys.user_key(self._user_id) + TAG + each.to_bytes(8) for each in count(space.revision))
         row_key = next(each for each in row_keys if space.get(each) is None)
-        row.due_ms, row.through_revision = space.clock_ms, through_revision
-        space.put(row_key, row.SerializeToString(deterministic=True), None)
-        timers.put(space, row.due_ms, TIMER, row_key)
+        row.through_revision = through_revision
+        _set_timer(space, row_key, row)
         return True
 
 
@@ -105,13 +110,56 @@ def _covers_scheduled(row: QueueRemovalRow, device_id: str) -> bool:
     return row.purging.device_id == device_id if row.HasField("purging") else not row.HasField("clearing")
 
 
+def _abandoned_key(user_id: str, device_id: str) -> bytes:
+    return keys.user_key(user_id) + TAG + b"\xff" + device_id.encode()
+
+
+def is_abandoned(state: StateReader, user_id: str, device_id: str) -> bool:
+    """Returns whether the queue of a removed device still has rows."""
+    return state.get(_abandoned_key(user_id, device_id)) is not None
+
+
+def abandon(space: UserSpace, user_id: str, device_id: str) -> int:
+    """Like `queues.remove`, but leaves the messages to the timer."""
+    queued = queues.detach(space, user_id, device_id)
+    space.write(keys.queue_key(user_id, device_id), None)
+    _set_timer(space, _abandoned_key(user_id, device_id), QueueRemovalRow(purging={"device_id": device_id}))
+    return queued
+
+
+def _set_timer(space: UserSpace, row_key: bytes, row: QueueRemovalRow) -> None:
+    """Stores a removal, which the next `expire` command continues."""
+    row.due_ms = space.clock_ms
+    space.put(row_key, row.SerializeToString(deterministic=True), None)
+    timers.put(space, row.due_ms, TIMER, row_key)
+
+
+def _delete_abandoned(space: UserSpace, queue: bytes) -> bool:
+    """Deletes rows of an abandoned queue within the command's budget. Returns whether all are gone."""
+    for row_key, row in queues.rows_in_steps(space.state, queue, prefix_end(queue)):
+        if space.is_spent:
+            return False
+        space.charge(work.of_row(row))
+        queues.remove_row(space, row_key, row)
+    return True
+
+
 def _continue(space: UserSpace, row_key: bytes) -> None:
     stored = space.get(row_key) or b""
     space.delete(row_key, stored)
     row = QueueRemovalRow.FromString(stored)
-    ranges = [(each.device_id, each.start, each.end) for each in row.ranges]
+    user_id = keys.owner_of_row(row_key)
+    if row_key == _abandoned_key(user_id, row.purging.device_id):
+        if not _delete_abandoned(space, keys.queue_key(user_id, row.purging.device_id)):
+            _set_timer(space, row_key, row)
+        return
+    ranges = [
+        (each.device_id, each.start, each.end)
+        for each in row.ranges
+        if not is_abandoned(space.state, user_id, each.device_id)
+    ]
     del row.ranges[:]
-    removal = Removal(space, keys.owner_of_row(row_key), row)
+    removal = Removal(space, user_id, row)
     for device_id, start, end in ranges:
         for _ in removal.visit(device_id, [(start, end)]):
             pass

@@ -9,6 +9,7 @@ import pytest
 
 from kvraft.api.reasons import Reason
 from kvraft.internal.v1.command_pb2 import Command
+from kvraft.machine.keys import prefix_end
 from kvraft.machine.users.core import keys
 from kvraft.machine.users.core.space import UserSpace
 from kvraft.machine.users.messages import leasing
@@ -267,8 +268,34 @@ def large(pool: Pool, monkeypatch: pytest.MonkeyPatch) -> Pool:
     return pool
 
 
-def test_no_command_removes_a_large_backlog_at_once(large: Pool) -> None:
-    assert large.remove_device("bob", "phone") is Reason.BACKLOG_TOO_LARGE
+@pytest.mark.parametrize("beside", ["nothing", "purge", "erasure", "restore"])
+def test_the_backlog_of_a_removed_device_is_deleted_in_the_background(
+    large: Pool, monkeypatch: pytest.MonkeyPatch, beside: str
+) -> None:
+    queue = keys.queue_key(**QUEUE)
+    large.add(1, deliver_time={"seconds": large.now_ms // 1_000 + 2})
+    large.lease(2)
+    if beside == "purge":
+        with monkeypatch.context() as patch:
+            patch.setattr(UserSpace, "is_spent", True)
+            large.purge()
+    assert large.remove_device("bob", "phone").purged_messages == 1_001
+    assert large.register("bob", "phone") is Reason.ERASURE_IN_PROGRESS
+    large.pass_time()
+    assert next(large.state.scan(queue, prefix_end(queue)), None), "one command deletes only a part"
+    assert large.findings() == []
+    if beside == "erasure":
+        large.do("erase_user", admin_pb2.EraseUserRequest(user_id="bob"))
+    elif beside == "restore":
+        large.restore()
+    for _ in range(30):
+        large.pass_time(100)
+    assert list(large.state.scan(queue, prefix_end(queue))) == []
+    assert large.register("bob", "phone").created
+    assert large.seqs() == []
+
+
+def test_no_acknowledgement_removes_a_large_backlog_at_once(large: Pool) -> None:
     assert large.acknowledge(301) is Reason.BACKLOG_TOO_LARGE
     assert large.acknowledge(300).acknowledged == 300
 
