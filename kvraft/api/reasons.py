@@ -536,6 +536,12 @@ class Reason(ReasonRow):
         "acknowledge fewer at a time, or purge the queue",
         number=160,
     )
+    JOBS_LEASED = _row(
+        "FAILED_PRECONDITION",
+        "workers have leased messages of the device, or at least 1,000 wait for a retry",
+        "stop the workers, and open the session when their leases and delays have ended",
+        number=161,
+    )
     SEQ_NOT_GIVEN = _row(
         "INVALID_ARGUMENT", "the acknowledged sequence number has not been assigned yet", number=52
     )

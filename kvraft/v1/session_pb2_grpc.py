@@ -108,7 +108,8 @@ class SessionServiceServicer:
         """Opens a session for a device. Its epoch is the revision of this write and serves as a fencing
         token. An unknown device returns NOT_FOUND with reason DEVICE_NOT_FOUND. An expired lease
         returns FAILED_PRECONDITION with reason LEASE_EXPIRED. With FAIL_IF_OPEN, an existing session
-        returns ALREADY_EXISTS with reason SESSION_OPEN.
+        returns ALREADY_EXISTS with reason SESSION_OPEN. While a worker has leased a message of the
+        device, returns FAILED_PRECONDITION with reason JOBS_LEASED.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')

@@ -161,7 +161,7 @@ const SessionRevoked Reason = "SESSION_REVOKED"
 // UserSuspended: the user is suspended.
 const UserSuspended Reason = "USER_SUSPENDED"
 
-// ErasureInProgress: the previous owner of the user ID is still being erased.
+// ErasureInProgress: the previous owner of the user ID, or the backlog of the removed device, is still being erased.
 const ErasureInProgress Reason = "ERASURE_IN_PROGRESS"
 
 // IdentityKeyMissing: the device has no identity key yet.
@@ -316,6 +316,9 @@ const QueueFull Reason = "QUEUE_FULL"
 
 // BacklogTooLarge: the write would remove more than 10,000 jobs or 64 MiB at once.
 const BacklogTooLarge Reason = "BACKLOG_TOO_LARGE"
+
+// JobsLeased: workers have leased messages of the device, or at least 1,000 wait for a retry.
+const JobsLeased Reason = "JOBS_LEASED"
 
 // SeqNotGiven: the acknowledged sequence number has not been assigned yet.
 const SeqNotGiven Reason = "SEQ_NOT_GIVEN"

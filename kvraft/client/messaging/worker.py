@@ -26,6 +26,7 @@ from kvraft.client.arguments import check_number, checked
 from kvraft.client.errors import KvraftError
 from kvraft.client.messaging.limits import check_id, check_text
 from kvraft.client.messaging.message import Delivery, Message
+from kvraft.client.messaging.message_parts import ContentType
 from kvraft.client.releases import Releases
 from kvraft.client.users.commands import write
 from kvraft.client.wire.failover import Failover
@@ -40,6 +41,7 @@ _EMPTY_POLL_S = 0.25
 """How often a worker with `until_empty` looks whether the others have finished."""
 _RETRY_S = 0.25
 """The backoff after an extension has failed."""
+_GENERATED = ContentType.EVENT, ContentType.RECEIPT
 _UNANSWERED = "the worker stopped without a result"
 
 
@@ -191,6 +193,8 @@ class _Lease:
 class Worker:
     """Iterates over the jobs that it leases: `async for job in client.messages.work(...)`.
 
+    It acknowledges events and receipts without yielding them.
+
     When the loop ends, a job without a result counts as failed, and those not yet yielded are released. To
     wait for that after an early exit, wrap the iterator in `contextlib.aclosing`.
 
@@ -235,7 +239,9 @@ class Worker:
                     return
                 while holdings.unstarted:
                     job = holdings.unstarted.popleft()
-                    if job.remaining_s:
+                    if job.message.content_type in _GENERATED:
+                        job.ack_soon()
+                    elif job.remaining_s:
                         yield job
                     else:
                         job.release()

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import AsyncGenerator, Iterator
 from contextlib import aclosing
 
@@ -64,17 +65,43 @@ class SyncJob:
 class SyncWorker(Closing):
     """The blocking version of `Worker`. Any thread can stop it with `close`."""
 
-    __slots__ = ("_thread", "_worker")
+    __slots__ = ("_leasing", "_thread", "_worker")
 
     def __init__(self, worker: Worker, thread: LoopThread) -> None:
         super().__init__()
         self._worker = worker
         self._thread = thread
+        self._leasing: set[asyncio.Timeout] = set()
+        """The waits for a job that are in progress. Only the client's thread uses it."""
 
     def __iter__(self) -> Iterator[SyncJob]:
-        return self._opened(SyncIterator(self._thread, self._leased()))
+        return SyncIterator(self._thread, self._leased())
+
+    def close(self) -> None:
+        """Stops leasing, and ends each loop after its running job, which keeps its lease until then.
+        Thread-safe and idempotent."""
+        self._is_closed = True
+        self._thread.call(self._end_waits)
+
+    def _end_waits(self) -> None:
+        while self._leasing:
+            self._leasing.pop().reschedule(0)
 
     async def _leased(self) -> AsyncGenerator[tuple[SyncJob], None]:
         async with aclosing(aiter(self._worker)) as jobs:
-            async for job in jobs:
+            while not self._is_closed and (job := await self._next(jobs)):
                 yield (SyncJob(job, self._thread),)
+
+    async def _next(self, jobs: AsyncGenerator[Job, None]) -> Job | None:
+        """Waits for a job. Returns None if the iteration ends or the worker is closed first."""
+        wait = asyncio.timeout(None)
+        try:
+            async with wait:
+                self._leasing.add(wait)
+                return await anext(jobs, None)
+        except TimeoutError:
+            if wait.expired():
+                return None
+            raise
+        finally:
+            self._leasing.discard(wait)

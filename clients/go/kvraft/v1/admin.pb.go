@@ -461,7 +461,7 @@ type GetQuotasResponse struct {
 	EvictHistory bool `protobuf:"varint,6,opt,name=evict_history,json=evictHistory,proto3" json:"evict_history,omitempty"`
 	// The retention of users and groups that have set none. An unset limit does not apply.
 	HistoryRetention *Retention `protobuf:"bytes,7,opt,name=history_retention,json=historyRetention,proto3" json:"history_retention,omitempty"`
-	// Maximum jobs in a queue. 0 below feature level 9.
+	// Maximum jobs of one sender in a queue. 0 below feature level 9.
 	BacklogJobs   uint32 `protobuf:"varint,8,opt,name=backlog_jobs,json=backlogJobs,proto3" json:"backlog_jobs,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -573,8 +573,9 @@ type UpdateQuotasRequest struct {
 	// Replaces the retention of users and groups that have set none. An empty one removes both limits.
 	// Unset: unchanged.
 	HistoryRetention *Retention `protobuf:"bytes,7,opt,name=history_retention,json=historyRetention,proto3" json:"history_retention,omitempty"`
-	// Maximum jobs in a queue, 1,000 to 5,000,000 (default 1,000,000; 0: unchanged). A job is a direct message
-	// that a service sends without `sender_device_id` and without history.
+	// Maximum jobs of one sender in a queue, 1,000 to 5,000,000 (default 1,000,000; 0: unchanged). All senders
+	// together can store twice as many. A job is a direct message that a service sends without
+	// `sender_device_id` and without history, to a device that has only workers or has never been used.
 	BacklogJobs   uint32 `protobuf:"varint,8,opt,name=backlog_jobs,json=backlogJobs,proto3" json:"backlog_jobs,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -681,7 +682,7 @@ type UpdateQuotasResponse struct {
 	EvictHistory bool `protobuf:"varint,5,opt,name=evict_history,json=evictHistory,proto3" json:"evict_history,omitempty"`
 	// The retention of users and groups that have set none.
 	HistoryRetention *Retention `protobuf:"bytes,6,opt,name=history_retention,json=historyRetention,proto3" json:"history_retention,omitempty"`
-	// Maximum jobs in a queue.
+	// Maximum jobs of one sender in a queue.
 	BacklogJobs   uint32 `protobuf:"varint,7,opt,name=backlog_jobs,json=backlogJobs,proto3" json:"backlog_jobs,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

@@ -64,7 +64,8 @@ type SessionServiceClient interface {
 	// Opens a session for a device. Its epoch is the revision of this write and serves as a fencing
 	// token. An unknown device returns NOT_FOUND with reason DEVICE_NOT_FOUND. An expired lease
 	// returns FAILED_PRECONDITION with reason LEASE_EXPIRED. With FAIL_IF_OPEN, an existing session
-	// returns ALREADY_EXISTS with reason SESSION_OPEN.
+	// returns ALREADY_EXISTS with reason SESSION_OPEN. While a worker has leased a message of the
+	// device, returns FAILED_PRECONDITION with reason JOBS_LEASED.
 	OpenSession(ctx context.Context, in *OpenSessionRequest, opts ...grpc.CallOption) (*OpenSessionResponse, error)
 	// Closes a session. The call succeeds without changes if the epoch is outdated or no session
 	// exists.
@@ -268,7 +269,8 @@ type SessionServiceServer interface {
 	// Opens a session for a device. Its epoch is the revision of this write and serves as a fencing
 	// token. An unknown device returns NOT_FOUND with reason DEVICE_NOT_FOUND. An expired lease
 	// returns FAILED_PRECONDITION with reason LEASE_EXPIRED. With FAIL_IF_OPEN, an existing session
-	// returns ALREADY_EXISTS with reason SESSION_OPEN.
+	// returns ALREADY_EXISTS with reason SESSION_OPEN. While a worker has leased a message of the
+	// device, returns FAILED_PRECONDITION with reason JOBS_LEASED.
 	OpenSession(context.Context, *OpenSessionRequest) (*OpenSessionResponse, error)
 	// Closes a session. The call succeeds without changes if the epoch is outdated or no session
 	// exists.

@@ -30,7 +30,9 @@ from kvraft.machine.users.core.row_kinds import USER, Kind
 from kvraft.machine.users.core.rows import choose_receipts, find_device, find_user, put_user
 from kvraft.machine.users.core.space import SessionEnd, UserSpace
 from kvraft.machine.users.push import push_tokens
+from kvraft.machine.users.queues import message_leases
 from kvraft.machine.users.queues.open_queue import OpenQueue
+from kvraft.machine.users.queues.queue_rows import decode_queue
 from kvraft.storage.interfaces import StateReader
 from kvraft.v1 import session_pb2, user_data_pb2
 
@@ -120,6 +122,8 @@ def open_on(
     is_continued = previous is not None and replaced_epoch == hello.continued_epoch
     if previous is not None and not is_continued and request.mode == session_pb2.OPEN_MODE_FAIL_IF_OPEN:
         return Failed(Reason.SESSION_OPEN)
+    if _has_workers(space, user_id, device_id):
+        return Failed(Reason.JOBS_LEASED)
 
     session = session_pb2.Session(
         user_id=user_id,
@@ -156,6 +160,14 @@ def open_on(
             put_user(space, user_id, user, user_row)
     push_tokens.session_changed(space, user_id, device_id, is_unreachable=hello.is_unreachable)
     return session_pb2.OpenSessionResponse(session=session, replaced_epoch=replaced_epoch)
+
+
+def _has_workers(space: UserSpace, user_id: str, device_id: str) -> bool:
+    """Returns whether a session could receive a message that a worker is processing."""
+    queue = keys.queue_key(user_id, device_id)
+    row = space.state.get(queue) if space.level >= features.JOB_QUEUES else None
+    has_leases = row is not None and decode_queue(row).lease_due_ms > 0
+    return has_leases and message_leases.may_be_held(space.state, queue, space.clock_ms)
 
 
 @command("set_reachability")

@@ -138,8 +138,14 @@ def under_lease(
         if acknowledging.holds(revision, seq):
             acknowledging.set_lease(seq, Lease(clock_ms, NO_WORKER))
     until_ms = clock_ms + (request.lease_duration.ToMilliseconds() or MESSAGE_LEASE_MS_DEFAULT)
+    # A session can only have been opened after the lease expired, and it receives these messages.
+    has_session = (
+        bool(extended) and space.get(keys.session_key(request.user_id, request.device_id)) is not None
+    )
     for seq in extended:
-        if acknowledging.holds(revision, seq):
+        if has_session:
+            acknowledging.lost_seqs.append(seq)
+        elif acknowledging.holds(revision, seq):
             acknowledging.set_lease(seq, Lease(until_ms, revision))
     response = message_pb2.AcknowledgeMessagesResponse.FromString(acknowledging.finish().encoded())
     response.lost_seqs.extend(acknowledging.lost_seqs)

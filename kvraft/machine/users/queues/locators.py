@@ -65,6 +65,19 @@ def late(state: StateReader, queue_key: bytes, revision: int) -> Iterator[tuple[
     return _entries(state, queue_key, LATE + _U64.pack(revision))
 
 
+def queued(
+    state: StateReader, queue_key: bytes, queue: QueueRow, revision: int
+) -> Iterator[tuple[bytes, bytes]]:
+    """Yields the rows of the queued entries that can have a revision, which include all without a locator."""
+    for first_locator in (0, revision):
+        start = seek(state, queue_key, queue, first_locator)
+        for row_key, row in state.scan(*keys.entry_range(queue_key, start)):
+            if decode_entry(row).locator != first_locator:
+                break
+            yield row_key, row
+    yield from late(state, queue_key, revision)
+
+
 def scheduled(
     state: StateReader, queue_key: bytes, prefix: bytes, revision: int = 0
 ) -> Iterator[tuple[bytes, bytes]]:

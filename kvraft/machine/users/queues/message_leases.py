@@ -23,6 +23,7 @@ from kvraft.storage.interfaces import StateReader
 LEASES, INDEX = b"h", b"i"
 NO_WORKER = 0
 """The `Lease.revision` of a message that was rejected or released."""
+_EXAMINED_MAX = 1_000
 
 
 @dataclass
@@ -67,6 +68,17 @@ def delete(space: UserSpace, queue: bytes, seq: int) -> None:
         lease: Lease = _LEASE.decode(row)
         space.delete(row_key, row)
         space.delete(index_key(queue, lease.until_ms, seq), keys.NO_ROW)
+
+
+def may_be_held(state: StateReader, queue: bytes, clock_ms: int) -> bool:
+    """Returns whether a worker has a lease that has not expired, or too many messages wait for a retry to
+    rule that out."""
+    ending = earliest(state, queue, clock_ms + 1, _EXAMINED_MAX)
+    for _, seq in ending:
+        lease = find(state, queue, seq)
+        if lease is not None and lease.revision != NO_WORKER:
+            return True
+    return len(ending) == _EXAMINED_MAX
 
 
 def earliest(state: StateReader, queue: bytes, from_ms: int, count_max: int) -> list[tuple[int, int]]:

@@ -23,7 +23,7 @@ from kvraft.machine.users.core.rows import Device
 from kvraft.machine.users.groups import departures
 from kvraft.machine.users.history import conversation_rows
 from kvraft.machine.users.messages import deduplication
-from kvraft.machine.users.queues import outcomes, queue_quotas, queue_rows, queues
+from kvraft.machine.users.queues import locators, outcomes, queue_quotas, queue_rows, queues
 from kvraft.machine.users.queues.queue_rows import EntryRow
 from kvraft.rpc.users.user_service import NextSlice, user_of
 from kvraft.storage.interfaces import StateReader
@@ -209,12 +209,13 @@ class Lookup:
         """Yields the message's copies among a device's queued, scheduled and dead messages."""
         view, key, digest = self._view, keys.queue_key(*device), outcomes.digest(device[0], self._request)
         queue = queues.find_by_key(view, key)
-        for bounds in (
-            keys.entry_range(key, queue.ack_floor + 1),
-            keys.scheduled_range(key),
-            keys.dead_letter_range(key),
-        ):
-            for row_key, row in view.scan(*bounds):
+        queued = keys.entry_range(key, queue.ack_floor + 1)
+        for bounds in (queued, keys.scheduled_range(key), keys.dead_letter_range(key)):
+            if send is not None and bounds == queued:
+                rows = locators.queued(view, key, queue, send.revision)
+            else:
+                rows = view.scan(*bounds)
+            for row_key, row in rows:
                 entry = EntryRow.decode(row)
                 await self._pace(entry.size_bytes)
                 if send is not None and entry.revision != send.revision:

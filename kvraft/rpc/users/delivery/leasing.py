@@ -75,9 +75,14 @@ class Leasing:
         """Applies the request's results, and leases messages. Raises RequestError."""
         command = _command_of(request)
         ends_at_s = asyncio.get_running_loop().time() + seconds("wait", request.wait, PULL_WAIT_S_MAX)
-        # The first write does not wait, because a retry may have a stored lease.
-        response = await self._lease(command)
-        if response.deliveries or not request.HasField("wait"):
+        if await self._is_needless(command.user_data.lease_messages):
+            response, is_stored = (
+                self._response(request.user_id, request.device_id, self._node.revision),
+                False,
+            )
+        else:  # it does not wait in line, because a retry may have a stored lease
+            response, is_stored = await self._lease(command)
+        if is_stored or not request.HasField("wait"):
             return response
         try:
             leased = await self._lease_when_available(command, ends_at_s)
@@ -91,6 +96,31 @@ class Leasing:
         leased.lost_seqs[:] = response.lost_seqs
         return leased
 
+    async def _is_needless(self, request: LeaseMessagesCommand) -> bool:
+        """Returns whether a lease has no results and its queue is empty, so that not even a stored lease can
+        hold a message. Raises RequestError."""
+        if request.seqs or request.nacks or not self._is_empty(request.user_id, request.device_id):
+            return False
+        await self._node.fresh()
+        check_served(self._node)
+        return self._is_empty(request.user_id, request.device_id)
+
+    def _is_empty(self, user_id: str, device_id: str) -> bool:
+        """Returns whether a device has no message, and a lease would not be refused."""
+        state = self._node.state
+        if queues.find(state, user_id, device_id).live:
+            return False
+        return (
+            has_device(state, user_id, device_id) and state.get(keys.session_key(user_id, device_id)) is None
+        )
+
+    def _response(self, user_id: str, device_id: str, revision: int) -> LeaseMessagesResponse:
+        """Returns a response without messages."""
+        row = queues.find(self._node.state, user_id, device_id)
+        return LeaseMessagesResponse(
+            header=self._headers.at(revision), ack_floor=row.ack_floor, next_seq=row.next_seq
+        )
+
     async def _lease_when_available(self, command: Command, ends_at_s: float) -> LeaseMessagesResponse | None:
         """Repeats a lease whenever it can succeed. Returns None if the wait ends first."""
         request, clock = command.user_data.lease_messages, asyncio.get_running_loop().time
@@ -99,11 +129,11 @@ class Leasing:
             while await self._wait_in_line(line, device, ends_at_s):
                 line.claimed += request.max_messages
                 try:
-                    response = await self._lease(command)
+                    response, is_stored = await self._lease(command)
                 finally:
                     line.claimed -= request.max_messages
                     line.wake_first()
-                if response.deliveries:
+                if is_stored:
                     return response
                 line.retry_at_s = clock() + _EARLY_S
         return None
@@ -161,8 +191,9 @@ class Leasing:
             return None
         return max(line.retry_at_s, now_s + (row.lease_due_ms - node.time_ms()) / 1_000)
 
-    async def _lease(self, command: Command) -> LeaseMessagesResponse:
-        """Proposes a lease, and reads those of its messages that it still holds. Raises RequestError."""
+    async def _lease(self, command: Command) -> tuple[LeaseMessagesResponse, bool]:
+        """Proposes a lease, and reads those of its messages that it still holds. Also returns whether it took
+        any: its result is then stored, and repeating it can lease no others. Raises RequestError."""
         node, request = self._node, command.user_data.lease_messages
         answer = await node.write(command.SerializeToString(), grows_state=False, work=work_of(request))
         assert isinstance(answer.result, UserDataResult), answer
@@ -175,12 +206,8 @@ class Leasing:
             raise error.in_doubt() from None
         state, key, now_ms = node.state, keys.queue_key(request.user_id, request.device_id), node.time_ms()
         row = queues.find_by_key(state, key)
-        response = LeaseMessagesResponse(
-            header=self._headers.at(answer.revision),
-            lost_seqs=result.lost_seqs,
-            ack_floor=row.ack_floor,
-            next_seq=row.next_seq,
-        )
+        response = self._response(request.user_id, request.device_id, answer.revision)
+        response.lost_seqs.extend(result.lost_seqs)
         until_ms = now_ms
         for seq in result.seqs[:]:
             lease = message_leases.find(state, key, seq)
@@ -193,7 +220,7 @@ class Leasing:
         if response.deliveries:
             response.lease_revision = answer.revision
             response.remaining.FromMilliseconds(until_ms - now_ms)
-        return response
+        return response, bool(result.seqs)
 
 
 def _command_of(request: LeaseMessagesRequest) -> Command:

@@ -14,6 +14,8 @@ from kvraft.client import Aborted, AlreadyExists, Client, Job, NotFound, Outgoin
 from kvraft.client.messaging import worker
 from kvraft.machine.users.core.registry import COMMANDS
 from kvraft.machine.users.queues import dead_letters
+from kvraft.rpc.users.admin.message_lookup import Lookup
+from kvraft.rpc.users.delivery.leasing import Leasing
 from tests.cluster.support.harness import eventually
 from tests.support.fakes.one_node import OneNode
 from tests.unit.client.messaging.test_messages import with_client
@@ -175,6 +177,92 @@ def test_a_blocking_worker_retries_a_job_until_it_is_a_dead_letter() -> None:
         await asyncio.to_thread(work, served.endpoints)
         (letter,) = (await client.messages.dead_letters("bob", "phone")).dead_letters
         assert (letter.message.text, letter.reason) == ("1", "broken")
+
+    with_client(scenario)
+
+
+def test_the_retry_of_an_expired_lease_returns_at_once(monkeypatch: pytest.MonkeyPatch) -> None:
+    async def scenario(served: OneNode, client: Client) -> None:
+        await add(client, 2)
+        request = client.messages.work("bob", "phone")._request(may_wait=True)
+        await client._failover.call(worker._LEASE, request)
+        served.node.wall_ms += 30_000
+        monkeypatch.setattr(Leasing, "_wait_in_line", None)
+        assert not (await client._failover.call(worker._LEASE, request)).deliveries
+
+    with_client(scenario)
+
+
+def test_polling_an_empty_queue_writes_nothing(monkeypatch: pytest.MonkeyPatch) -> None:
+    async def scenario(_: OneNode, client: Client) -> None:
+        assert [job async for job in client.messages.work("bob", "phone", until_empty=True)] == []
+
+    leases = count_leases(monkeypatch)
+    with_client(scenario)
+    assert leases == []
+
+
+def test_a_lookup_does_not_read_the_backlog(monkeypatch: pytest.MonkeyPatch) -> None:
+    async def scenario(_: OneNode, client: Client) -> None:
+        await add(client, 50)
+        await client.messages.send("app", to="bob", text="x", message_id="wanted")
+        await add(client, 50)
+        found = await client.admin.lookup_message("app", "wanted", to="bob")
+        assert {each.seq for each in found.devices} == {51}
+
+    async def pace(_: Lookup, size_bytes: int = 0) -> None:
+        rows.append(size_bytes)
+
+    rows: list[int] = []
+    monkeypatch.setattr(Lookup, "_pace", pace)
+    with_client(scenario)
+    assert len(rows) < 10
+
+
+def test_events_are_not_jobs() -> None:
+    async def scenario(_: OneNode, client: Client) -> None:
+        for name in ("edited", "deleted"):
+            await client.messages.send("app", to="bob", text=name, message_id=name)
+        runs = []
+        async with working(client, max_messages=2, until_empty=True) as jobs:
+            runs += [await job.ack() async for job in jobs]
+        await client.messages.edit("app", "edited", to="bob", text="again")
+        await client.messages.delete("app", "deleted", to="bob")
+        assert (await client.messages.queue("bob", "phone")).queue.live == 2
+        async with working(client, until_empty=True) as jobs:
+            runs += [await job.ack() async for job in jobs]
+        assert runs == [True, True]
+        assert await attempts(client) == []
+
+    with_client(scenario)
+
+
+def test_closing_a_blocking_worker_lets_its_job_finish() -> None:
+    def work(endpoints: str) -> list[bool]:
+        with SyncClient(endpoints) as client:
+            jobs, results = client.messages.work("bob", "phone", max_messages=2), []
+            for job in jobs:
+                jobs.close()
+                results.append(job.ack())
+            return results
+
+    async def scenario(served: OneNode, client: Client) -> None:
+        await add(client, 3)
+        assert await asyncio.to_thread(work, served.endpoints) == [True]
+        assert await attempts(client) == [1, 1]
+
+    with_client(scenario)
+
+
+def test_closing_a_blocking_worker_ends_its_wait() -> None:
+    async def scenario(served: OneNode, _: Client) -> None:
+        client = SyncClient(served.endpoints, timeout_s=100)
+        jobs = client.messages.work("bob", "phone")
+        loop = asyncio.create_task(asyncio.to_thread(list, jobs))
+        await until(lambda: served.node.queue_waiters.limit.taken == 1)
+        await asyncio.to_thread(jobs.close)
+        assert await loop == []
+        await asyncio.to_thread(client.close)
 
     with_client(scenario)
 

@@ -170,6 +170,17 @@ def test_a_device_with_a_session_has_no_workers(pool: Pool) -> None:
     assert pool.refused("lease_messages", command) is Reason.SESSION_OPEN
 
 
+def test_a_session_never_gets_a_job_that_a_worker_holds(pool: Pool) -> None:
+    pool.add(2)
+    revision, _ = pool.lease(2)
+    pool.report(revision, nacks=[{"seq": 2, "delay": {"seconds": 60}}])
+    opening = session_pb2.OpenSessionRequest(**QUEUE, lease_id=pool.grant())
+    assert pool.refused("open_session", opening) is Reason.JOBS_LEASED
+    pool.now_ms += LEASE_MS
+    assert pool.do("open_session", opening).session.epoch
+    assert pool.report(revision, extend_seqs=[1]).lost_seqs == [1]
+
+
 def test_a_request_id_is_used_up_only_by_a_lease_with_jobs(pool: Pool) -> None:
     leasing = {**QUEUE, "max_messages": 1, "lease_ms": LEASE_MS}
     command = Command(user_data={"lease_messages": leasing}, idempotency_key=bytes(16))
