@@ -108,14 +108,15 @@ def have_room(  # noqa: PLR0917
 
 def takes_jobs(state: StateReader, device: Device, queue: QueueRow) -> bool:
     """Returns whether a device is a job queue: workers lease from it, or nobody has used it yet."""
-    if queue.push or state.get(keys.session_key(*device)) is not None:
+    user_id, device_id = device
+    if queue.push or state.get(keys.session_key(user_id, device_id)) is not None:
         return False
     if queue.leased_seq > queue.purged_seq:  # a large purge also advances `leased_seq`
         return True
     if queue.acked and not queue.leased_seq:  # it pulls its messages
         return False
-    found = find_user(state, device[0])
-    stored = None if found is None else find_device(found[0], device[1])
+    found = find_user(state, user_id)
+    stored = None if found is None else find_device(found[0], device_id)
     return stored is not None and not (stored.HasField("last_seen_time") or stored.HasField("login_time"))
 
 
