@@ -65,13 +65,13 @@ def test_an_older_node_gets_no_field_that_it_would_ignore(server: FakeServer, ca
 def test_a_put_with_a_ttl_waits_until_a_new_node_has_learned_its_level(
     server: FakeServer, monkeypatch
 ) -> None:
-    node, header, levels = server.node, server.node.header, [1, 1, 9]
+    node, header, levels = server.node, type(server.node).header, [1, 1, 9]
 
-    def header_of_a_starting_node():
+    def header_of_a_starting_node(self):
         node.feature_level = levels.pop(0) if levels else 9
-        return header()
+        return header(self)
 
-    monkeypatch.setattr(node, "header", header_of_a_starting_node)
+    monkeypatch.setattr(type(node), "header", header_of_a_starting_node)
     with SyncClient(server.endpoint) as client:
         client.kv.put(b"k", b"v", ttl_s=60)
     assert b"k" in node.keys
