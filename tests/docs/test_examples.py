@@ -83,7 +83,8 @@ NOT_RUN = {
 }
 ANSWERS_NO = {
     "kvctl cas counter --expect 17 4": "the counter is at another revision",
-    "date | kvctl cas session/7 --expect 21 --keep-lease": "there is no such key",
+    "date | kvctl cas session/7 --expect 21 --keep-expiry": "there is no such key",
+    "kvctl touch session/7 --ttl 30m": "there is no such key",
     "kvctl cas lock --expect 18 --delete": "at another revision",
     "kvctl contact sync alice --since 17": "this is before the first contact",
     "kvctl user erasure 42": "there is no such erasure",
