@@ -48,12 +48,12 @@ def request_of(route: Route, path: Mapping[str, bytes], query: bytes, body: byte
     found: dict[str, Any] = {}
     in_query: dict[tuple[str, ...], bytes] = {}
     for name, value in _pairs(query):
-        in_query[_put(found, message.DESCRIPTOR, name, value)] = value
+        in_query[_put(found, message.DESCRIPTOR, name, value, overrides=False)] = value
     for name, value in path.items():
         meant = in_query.get(tuple(name.split(".")), value) if value == PLACEHOLDER else value
         if meant not in (value, b".", b".."):
             raise invalid(f'the placeholder "-" stands only for "." and ".."; put this {name} in the path')
-        _put(found, message.DESCRIPTOR, name, meant)
+        _put(found, message.DESCRIPTOR, name, meant, overrides=True)
     filled: Message = fill(message, found)
     return filled
 
@@ -65,8 +65,11 @@ def _pairs(query: bytes) -> Iterator[tuple[str, bytes]]:
         yield name, value.encode("latin-1")
 
 
-def _put(found: dict[str, Any], message: Descriptor, name: str, value: bytes) -> tuple[str, ...]:
-    """Puts a value of an address where JSON would have it; returns its field path. Raises InvalidArgument."""
+def _put(
+    found: dict[str, Any], message: Descriptor, name: str, value: bytes, *, overrides: bool
+) -> tuple[str, ...]:
+    """Puts a value of an address where JSON would have it, and returns its field path. Raises
+    InvalidArgument, also if a single field already has another value, unless this one `overrides` it."""
     names = []
     *above, last = name.split(".")
     for part in above:
@@ -80,10 +83,13 @@ def _put(found: dict[str, Any], message: Descriptor, name: str, value: bytes) ->
     field = _field(message, last, name)
     if field.message_type is not None and has_fields(field.message_type):
         raise invalid(f"{name} is a message; set one of its fields, as in {name}.FIELD")
+    item = _as_json(field, name, value)
     if field.is_repeated:
-        found.setdefault(field.name, []).append(_as_json(field, name, value))
+        found.setdefault(field.name, []).append(item)
+    elif overrides or found.get(field.name, item) == item:
+        found[field.name] = item
     else:
-        found[field.name] = _as_json(field, name, value)
+        raise invalid(f"{name} is given twice, with different values")
     return (*names, field.name)
 
 

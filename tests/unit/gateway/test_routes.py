@@ -96,6 +96,7 @@ def test_unmatched_route_returns_the_allowed_methods() -> None:
         ("GET", "/v1/keys", b"nothing=1", b"", "RangeRequest has no field 'nothing'"),
         ("GET", "/v1/keys", b"n%FF=1", b"", "RangeRequest has no field"),
         ("GET", "/v1/keys", b"range=1", b"", "range is a message"),
+        ("PUT", "/v1/keys/k", b"owner=ann&owner=ben", b"", "owner is given twice"),
         ("GET", "/v1/keys", b"page_size.x=1", b"", "page_size has no fields"),
         ("GET", "/v1/users/bob/devices/phone/messages", b"wait.seconds=1", b"", "wait has no fields"),
         ("GET", "/v1/keys", b"page_size=many", b"", "many"),
