@@ -33,6 +33,8 @@ MIGRATED = b"\x00migrated"
 """The replicated time at which the state was migrated from data format 2; absent if it was not."""
 COMPACT_REVISION = b"\x00compact revision"
 """The oldest revision that etcd clients may read; absent before their first compaction."""
+HAD_OWNED_KEYS = b"\x00had owned keys"
+"""An empty row, present once a key with an owner may have been in this cell."""
 _SWEEP = b"\x00sweep "
 
 KV = b"\x01"

@@ -491,7 +491,7 @@ class Machine:
             case "of_owner":
                 owner_id, inner = command.of_owner.owner_id, command.of_owner.command
                 if not (self._is_erasing and owned_keys.are_hidden(self._state, owner_id)):
-                    space.state = OwnerRows(self._state, owner_id)
+                    space.state = owned_keys.open_rows(self._state, owner_id)
                     return self._execute_keys(space, inner, inner.WhichOneof("command") or "")
                 result = Failed(Reason.ERASURE_IN_PROGRESS, name=owner_id)
             case "user_data":

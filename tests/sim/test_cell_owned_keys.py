@@ -57,6 +57,19 @@ def test_keys_work_while_cell_0_is_down(has_network: bool) -> None:
     on_three_cells(story, has_network=has_network)
 
 
+def test_renewing_a_session_stores_nothing() -> None:
+    async def story(site: ThreeCells) -> None:
+        await site.move(OWNER, 1)
+        await site.write(0, of_owner(put={"key": b"session", "value": bytes(1_000), "ttl_ms": 60_000}))
+        before = [len(cell.state.rows) for cell in site.world.cells]
+        for number in range(20):
+            touch = of_owner(b"%016d" % number, touch={"key": b"session", "ttl_ms": 60_000})
+            assert (await site.write(number % CELLS, touch)).result.record.value == bytes(1_000)
+        assert [len(cell.state.rows) for cell in site.world.cells] == before
+
+    on_three_cells(story)
+
+
 async def count_through_faults(site: ThreeCells) -> None:
     """Sends each increment several times, through any cell, while its shard moves and leaders change."""
     chance = random.Random(1)

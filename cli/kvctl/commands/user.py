@@ -28,7 +28,7 @@ from kvraft.api.shards import shard_of
 from kvraft.api.units import size_text
 
 if TYPE_CHECKING:
-    from kvraft.client import Consistency, Erasure, KvraftError, SyncClient
+    from kvraft.client import Consistency, EraseUserResult, Erasure, KvraftError, SyncClient
 
 POLL_S = 1.0
 _PROGRESS: Columns[tuple[str, Erasure | KvraftError]] = {
@@ -183,13 +183,17 @@ def erase(settings: Settings, *, user_id: str, wait: bool, now: bool, yes: bool,
             _erase_in_cell(settings, client, user_id, note, wait=wait or now, now=now)
             return
         erased = client.admin.erase_user(user_id, note=note)
-        if erased.existed:
-            show(settings, erased, f"erased the user; erasure {erased.erasure_id}")
-        else:
-            show(settings, erased, "there is no such user; nothing was changed")
+        show(settings, erased, _outcome(erased))
         if (wait or now) and erased.erasure_id:
             with CellErasure(settings, client, shard_map, 0, erased.erasure_id) as cells:
                 _wait(settings, cells, now=now)
+
+
+def _outcome(erased: EraseUserResult, where: str = "") -> str:
+    if not erased.erasure_id:
+        return "there is no such user; nothing was changed"
+    what = "erased the user" if erased.existed else "there is no such user, but the ID may have owned keys"
+    return f"{what}; erasure {erased.erasure_id}{where}"
 
 
 def _erase_in_cell(
@@ -203,10 +207,8 @@ def _erase_in_cell(
         )
     erased = client.admin.erase_user(user_id, note=note)
     cell_id = before.cell_of(user_id) if _stayed(client, user_id, before.cell_of(user_id)) else None
-    where = "in an unknown cell (see 'kvctl audit list')" if cell_id is None else f"in cell {cell_id}"
-    text = f"erased the user; erasure {erased.erasure_id} {where}"
-    answer = {**fields_of(erased), "cell_id": cell_id}
-    show(settings, answer, text if erased.existed else "there is no such user; nothing was changed")
+    where = " in an unknown cell (see 'kvctl audit list')" if cell_id is None else f" in cell {cell_id}"
+    show(settings, {**fields_of(erased), "cell_id": cell_id}, _outcome(erased, where))
     if not wait or not erased.erasure_id:
         return
     if cell_id is None:

@@ -20,7 +20,8 @@ class EraseUserResult:
     existed: bool
     """Whether the user existed."""
     erasure_id: int
-    """ID to pass to `Admin.erasure`, or 0 if there was nothing to erase."""
+    """ID to pass to `Admin.erasure`, or 0 if there was nothing to erase. Once keys with an owner have been
+    used, an unknown ID is erased too, because it may have had some."""
     removed_rows: int
     """Number of rows deleted. It is a lower bound if the deletion continues."""
 

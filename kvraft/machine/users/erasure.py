@@ -64,10 +64,13 @@ def erase(space: UserSpace, request: admin_pb2.EraseUserRequest, original_ms: in
     """Begins an erasure, and completes a small one. With `original_ms`, it repeats an erasure that a restore
     has lost, and the revocation record keeps the original time."""
     user_id = request.user_id
-    if (user := subject_row(space.state, user_id)) is None:
+    found, may_have_had_keys = subject_row(space.state, user_id), owned_keys.were_used(space.state)
+    is_running = erasing.hides(space.state, keys.user_key(user_id))
+    if found is None and (is_running or not may_have_had_keys):
         return admin_pb2.EraseUserResponse(existed=False)
+    user = row_pb2.UserRow() if found is None else found
     # Keys can be older than their user, and 0 stands for an unknown time.
-    create_ms = 0 if owned_keys.exist(space.state, user_id) else user.create_ms
+    create_ms = 0 if may_have_had_keys else user.create_ms
     yield work.COMMAND_WORK_MAX
     rows = yield from _count(space, user_id)
     for device in user.devices:
@@ -89,7 +92,9 @@ def erase(space: UserSpace, request: admin_pb2.EraseUserRequest, original_ms: in
         erasing.hide(space, user_id, left)
     space.touched.erased = space.revision
     space.touched.visibility[user_id] = None
-    response = admin_pb2.EraseUserResponse(existed=True, erasure_id=space.revision, removed_rows=rows)
+    response = admin_pb2.EraseUserResponse(
+        existed=found is not None, erasure_id=space.revision, removed_rows=rows
+    )
     if is_logout:
         response.revoke_time.FromMilliseconds(revocations.now_ms(space))
     return response

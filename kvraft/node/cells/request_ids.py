@@ -41,8 +41,11 @@ def shard_key(request: Command, position: int) -> bytes:
     return hashlib.sha256(request_id).digest()[:16]
 
 
-def is_empty_acknowledgement(command: Command) -> bool:
-    """Returns whether a command can never change anything, so that its result need not be stored."""
+def is_repeatable(command: Command) -> bool:
+    """Returns whether a command's result need not be stored. An empty acknowledgement changes nothing, and a
+    repeated Touch only renews its key again, as for a lease."""
+    if command.HasField("of_owner"):
+        return command.of_owner.command.HasField("touch")
     if command.user_data.HasField("acknowledge_push_entries"):
         return not command.user_data.acknowledge_push_entries.results
     if not command.user_data.HasField("acknowledge_messages"):

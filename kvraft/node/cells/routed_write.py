@@ -132,7 +132,7 @@ class Write(RoutedParts):
         owner_id = command.of_owner.owner_id if is_of_keys else routing.owner_of(command.user_data)
         part = Part(command, shard, owner_id, advance)
         part.has_effects = not is_of_keys
-        if not is_send(part) and not request_ids.is_empty_acknowledgement(command):
+        if not is_send(part) and not request_ids.is_repeatable(command):
             part.is_idempotent = self._has_id
             if self._has_id:
                 command.shard_key = request_ids.shard_key(self._request, position)
@@ -153,7 +153,7 @@ class Write(RoutedParts):
         return (
             bool(self._request.idempotency_key)
             and not (self._is_list and self._at_home)
-            and not all(request_ids.is_empty_acknowledgement(each.command) for each in self._parts)
+            and not all(request_ids.is_repeatable(each.command) for each in self._parts)
         )
 
     async def _begin(self) -> None:

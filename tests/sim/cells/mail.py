@@ -18,7 +18,7 @@ from kvraft.machine.send_result import SendResult
 from kvraft.machine.users.core import keys
 from kvraft.machine.users.queues import queues
 from kvraft.machine.users.queues.queue_rows import EntryRow
-from kvraft.node.cells.request_ids import is_empty_acknowledgement
+from kvraft.node.cells.request_ids import is_repeatable
 from kvraft.v1 import message_pb2
 from tests.sim.cells.cluster import Cell, World
 from tests.sim.cells.workload import DEVICES, STEADY, TEAM, request_of
@@ -43,7 +43,7 @@ def _name(part: Command) -> bytes | None:
         or part.user_data.WhichOneof("command") in _OF_EACH_CELL
     ):
         return None
-    if is_empty_acknowledgement(part):
+    if is_repeatable(part):
         return None
     return getattr(part, kind).SerializeToString(deterministic=True)
 

@@ -1995,7 +1995,8 @@ type EraseUserResponse struct {
 	Header *ResponseHeader `protobuf:"bytes,1,opt,name=header,proto3" json:"header,omitempty"`
 	// Whether the user existed.
 	Existed bool `protobuf:"varint,2,opt,name=existed,proto3" json:"existed,omitempty"`
-	// ID to pass to GetErasure, or 0 if there was nothing to erase.
+	// ID to pass to GetErasure, or 0 if there was nothing to erase. Once keys with an owner have been
+	// used, an unknown ID is erased too, because it may have had some.
 	ErasureId uint64 `protobuf:"varint,3,opt,name=erasure_id,json=erasureId,proto3" json:"erasure_id,omitempty"`
 	// Number of rows deleted. It is a lower bound if the deletion continues.
 	RemovedRows uint32 `protobuf:"varint,4,opt,name=removed_rows,json=removedRows,proto3" json:"removed_rows,omitempty"`

@@ -12,13 +12,14 @@ from typing import Any, TypeVar
 
 from kvraft.internal.v1.command_pb2 import Command
 from kvraft.machine import records
-from kvraft.machine.keys import KEY_TIMER, KV, TIMERS, prefix_end, timer_key
+from kvraft.machine.keys import HAD_OWNED_KEYS, KEY_TIMER, KV, TIMERS, prefix_end, timer_key
 from kvraft.machine.plain import Scanned
 from kvraft.machine.records import KvRecord
 from kvraft.machine.users.core import erasing, exports, keys, placement, row_kinds, timers
 from kvraft.machine.users.core.invariants import Report
 from kvraft.machine.users.core.rows import find_user, users_after
-from kvraft.storage.interfaces import StateReader
+from kvraft.machine.users.core.space import UserSpace
+from kvraft.storage.interfaces import StateReader, StateTransaction
 from kvraft.v1 import kv_pb2
 
 COMMANDS = frozenset(
@@ -91,6 +92,27 @@ def rows_of(owner_id: str) -> tuple[bytes, bytes]:
 def exist(state: StateReader, owner_id: str) -> bool:
     """Returns whether an owner has keys, even expired ones."""
     return next(state.scan(*rows_of(owner_id)), None) is not None
+
+
+def open_rows(state: StateTransaction, owner_id: str) -> OwnerRows:
+    """Returns an owner's keys for a command."""
+    _note_use(state)
+    return OwnerRows(state, owner_id)
+
+
+def were_used(state: StateReader) -> bool:
+    """Returns whether any ID may have had keys in this cell. Expired keys leave no row, but their values stay
+    in the files and in stored responses."""
+    return state.get(HAD_OWNED_KEYS) is not None
+
+
+def _note_use(state: StateTransaction) -> None:
+    if not were_used(state):
+        state.put(HAD_OWNED_KEYS, b"", None)
+
+
+def _note_move(space: UserSpace, *_: object) -> None:
+    _note_use(space.state)
 
 
 def are_hidden(state: StateReader, owner_id: str) -> bool:
@@ -172,4 +194,6 @@ def _check(_report: Report, _row_key: bytes, row: bytes) -> None:
     KvRecord.decode(row)
 
 
-row_kinds.Kind(keys.RowKind.KEYS, b"", "keys", [row_kinds.KEY_EXPIRY], check=_check, export=_export).declare()
+row_kinds.Kind(
+    keys.RowKind.KEYS, b"", "keys", [row_kinds.KEY_EXPIRY], on_move=_note_move, check=_check, export=_export
+).declare()

@@ -92,6 +92,17 @@ def test_an_erasure_ends_the_sessions_of_its_user(is_user: bool) -> None:
     assert state_of_others(store) == before
 
 
+def test_an_owner_whose_keys_have_expired_is_still_erased_from_the_files() -> None:
+    store = Store()
+    assert not erase(store, "ann").erasure_id
+    store.put("ann", b"session", ttl_ms=1_000)
+    store.pass_time(1_000)
+    erased = erase(store, "ann")
+    assert not erased.existed
+    assert erased.erasure_id == store.machine.touched.erased == store.machine.revision
+    assert revocations.find(store.state, "ann").erase_time_ms
+
+
 def test_many_keys_are_hidden_at_once_and_deleted_in_steps(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(work, "BACKGROUND_WORK_MAX", 200)
     store = Store()
