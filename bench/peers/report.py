@@ -9,7 +9,14 @@ from bench.peers.contenders import PAIRS
 from bench.peers.results import Comparison
 
 _HEADS = ("callers", "", "ops/s", "ratio", "p50 ms", "p99 ms", "leader", "follower", "caller")
-_TITLES = {"put": "put", "get": "linearizable get", "send": "send"}
+_TITLES = {
+    "put": "put",
+    "get": "linearizable get",
+    "send": "send",
+    "increment": "increment of one key",
+    "login": "creating a session",
+    "resume": "reading and renewing a session",
+}
 
 
 def document(comparisons: Sequence[Comparison]) -> str:
