@@ -13,8 +13,12 @@ from kvraft.machine.cells import shard_answers
 from kvraft.machine.users.auth import revocations
 from kvraft.machine.users.core import fingerprints, keys
 from kvraft.machine.users.core.owned_keys import OwnerRows
-from tests.sim.cells import at_rest
+from tests.sim.catching_seeds import search
+from tests.sim.cells import at_rest, owned_keys
+from tests.sim.cells.mutants import OWNED_KEY_MUTANTS, Mutant
+from tests.sim.cells.simulation import run
 from tests.sim.cells.site import CELLS, ThreeCells, batch, on_three_cells, succeeded
+from tests.sim.history import Violation
 
 OWNER = "only-keys"
 
@@ -26,6 +30,24 @@ def of_owner(request_id: bytes = b"", **command: object) -> Command:
 def value(site: ThreeCells, cell_id: int, key: bytes) -> bytes | None:
     record = kv.get(OwnerRows(site.node(cell_id).state, OWNER), key)
     return None if record is None else record.value
+
+
+@pytest.mark.parametrize("seed", [1, 2])
+def test_random_commands_match_the_model_under_faults(seed: int) -> None:
+    result = run(seed, story=owned_keys.story)
+    if result.failure is not None:
+        raise result.failure
+    for event in ("shard moved", "retry after a response", "command for an expired key"):
+        assert result.events[event], event
+
+
+@pytest.mark.parametrize("mutant", OWNED_KEY_MUTANTS, ids=lambda each: each.name)
+def test_owned_key_mutant_is_caught(mutant: Mutant, monkeypatch: pytest.MonkeyPatch) -> None:
+    def is_caught(seed: int) -> bool:
+        return isinstance(run(seed, story=owned_keys.story).failure, Violation)
+
+    mutant.inject(monkeypatch)
+    assert search(f"owned keys: {mutant.name}", range(1, 41), is_caught)
 
 
 def test_keys_move_with_their_timers() -> None:

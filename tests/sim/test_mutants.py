@@ -57,6 +57,7 @@ def test_every_mutant_patch_still_applies() -> None:
     for mutant in (
         *cell_mutants.MUTANTS,
         *cell_mutants.RESTORE_MUTANTS,
+        *cell_mutants.OWNED_KEY_MUTANTS,
         *cell_mutants.FINGERPRINT_MUTANTS.values(),
         *differential_mutants.MUTANTS,
         *(each for _, each in synchronization_mutants.MUTANTS),

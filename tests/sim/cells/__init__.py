@@ -15,6 +15,7 @@ restoring     a run with such faults, and its invariants
 clocks        a clock that jumps by hours or a year, and the checks that its cell heals
 library       the Python library's pipeline, connected to the production servicer of each node
 outcomes      a run of that library under a fault that lasts, and the check of what it reports
+owned_keys    a run that writes keys with an owner, and their model
 simulation    one run
 mutants       known bugs that a run must detect
 
@@ -33,4 +34,5 @@ Invariants:
    memberships.
 9. During a lasting partial or one-way partition, or on a slow link, every node is served within 10 s.
    `test_cell_network.py` checks this with the production links.
+10. The counters, values and deadlines of keys with an owner match a model, and expired keys are deleted.
 """

@@ -12,12 +12,12 @@ from functools import partial
 from itertools import chain
 
 from kvraft.process.heap import collect_rarely
-from tests.sim.cells import outcomes
+from tests.sim.cells import outcomes, owned_keys
 from tests.sim.cells.simulation import run, summary
 from tests.sim.imports import story as imports
 
-STORIES = (None, outcomes.story, imports.story)
-"""Each seed runs the main story, that of the library, and that of imports."""
+STORIES = (None, outcomes.story, imports.story, owned_keys.story)
+"""Each seed runs the main story, that of the library, that of imports, and that of keys with an owner."""
 
 
 def main(arguments: list[str]) -> int:

@@ -3,7 +3,7 @@
 The cells run the production `LeaderClock`, and tokens go through the production `JwtCache`.
 
 Every cell must then accept new tokens, and refuse expired and revoked ones. Shards must be able to leave the
-cell, no move may expire a message, and replicated time must not go back.
+cell, no move may expire a message or a key, and replicated time must not go back.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ import pytest
 from kvraft.api.limits import DAY_MS
 from kvraft.api.shards import shard_of
 from kvraft.internal.v1.cell_pb2 import CellCommand
-from kvraft.internal.v1.command_pb2 import ClockCorrection, CommandBatch
+from kvraft.internal.v1.command_pb2 import ClockCorrection, Command, CommandBatch
 from kvraft.machine.cells import directory
 from kvraft.machine.users.core import calendar_time
 from kvraft.machine.users.history import conversation_rows, entries
@@ -162,6 +162,7 @@ class Incident:
         if jump.error_ms > 0:
             await self._check_deadlines()
             await self._check_own_copy_and_edit()
+            await self._check_window()
         await self._check_move()
         await self._check_tokens()
         for cell in self.world.cells:
@@ -227,6 +228,18 @@ class Incident:
             if len(visible) != 3 * count:  # in the history, in the queue, and the edit
                 raise Violation(f"after {wait_s} s more, the sender's cell shows {visible}")
 
+    async def _increment(self, owner_id: str, key: bytes, ttl_s: int) -> int:
+        increment = {"increment": {"key": key, "delta": 1, "ttl_ms": ttl_s * 1_000}}
+        answer = await self.site.write(2, Command(of_owner={"owner_id": owner_id, "command": increment}))
+        return answer.result.value
+
+    async def _check_window(self) -> None:
+        """An owner's counter lives for its TTL, in spite of the lead."""
+        for wait_s, expected in ((0, 1), (3, 2), (8, 1)):
+            await asyncio.sleep(wait_s)
+            if (found := await self._increment(self.ann, b"window", 8)) != expected:
+                raise Violation(f"after {wait_s} s more, a counter with a TTL of 8 s is {found}")
+
     async def _move(self, user_id: str, cell_id: int) -> bool:
         home, shard = self.site.node(0), shard_of(user_id)
         move = {"first_shard": shard, "shard_count": 1, "destination": cell_id}
@@ -240,6 +253,7 @@ class Incident:
         ttl_s = 60 + max(0, real_ms(self.world) - self.cell.time_ms()) // 1_000
         for user_id, ttl in ((self.bob, ttl_s), (other, 60)):
             assert succeeded(await site.write(2, send(user_id, "kept", ttl={"seconds": ttl})))
+            await self._increment(user_id, b"kept", ttl)
         if not await self._move(self.bob, 2):
             raise Violation("a shard cannot leave the cell")
         is_ahead = self.cell.time_ms() > real_ms(self.world) + 5_000
@@ -247,6 +261,8 @@ class Incident:
             raise Violation(f"a move to the cell is {'not ' * is_ahead}refused")
         if [site.queue(each) for each in (self.bob, other)] != [["kept"]] * 2:
             raise Violation("a message has expired early")
+        if [await self._increment(each, b"kept", 60) for each in (self.bob, other)] != [2, 2]:
+            raise Violation("a key has expired early")
 
 
 def check(jump: Jump) -> None:

@@ -39,7 +39,7 @@ def _name(part: Command) -> bytes | None:
     """Identifies a client's command wherever it is routed. None for one that may be applied again."""
     kind = part.WhichOneof("command")
     if (
-        kind not in ("user_data", "put", "grant_lease")
+        kind not in ("user_data", "of_owner", "put", "grant_lease")
         or part.user_data.WhichOneof("command") in _OF_EACH_CELL
     ):
         return None

@@ -30,6 +30,7 @@ from kvraft.machine.cells import (
 )
 from kvraft.machine.cells.tracker import Tracker
 from kvraft.machine.machine import Machine
+from kvraft.machine.space import KvSpace
 from kvraft.machine.users import erasure
 from kvraft.machine.users.accounts import gateway_leases
 from kvraft.machine.users.auth import revocations
@@ -591,6 +592,16 @@ LINK_MUTANTS = {
     ),
 }
 """By the story of `test_cell_network` that shows each."""
+
+OWNED_KEY_MUTANTS = (
+    _mutant(
+        "an owner's command has no shard key",
+        _edit(routed_write.Write, "_new_part", "if self._has_id:", "if self._has_id and not is_of_keys:"),
+    ),
+    _mutant("an owner's keys stay behind", *_not_copied("key[0] == 4 and key[3] == 11")),
+    _mutant("an expired key is read until its timer fires", _edit(KvSpace, "get", "self.clock_ms", "0")),
+)
+"""These show in `owned_keys`."""
 
 OUTCOME_MUTANTS = (
     _mutant(

@@ -56,7 +56,7 @@ def run(seed: int, show: Callable[[str], None] | None = None, story: Story | Non
     """Runs a seed. `show` receives a trace, and `story` replaces the random faults and workload."""
     with pytest.MonkeyPatch.context() as patch, asyncio.Runner(loop_factory=VirtualLoop) as runner:
         # An empty context, because other tests leave their caller in this thread's.
-        return runner.run(_run(seed, show, story or _story, patch), context=Context())
+        return runner.run(_run(seed, show, story or under_faults, patch), context=Context())
 
 
 async def _run(
@@ -99,12 +99,13 @@ def _shrink_limits(world: World, patch: pytest.MonkeyPatch, *, has_small_outbox:
     patch.setattr(leading, "_log", SimpleNamespace(warning=lambda event, **each: world.note(event, each)))
 
 
-async def _story(world: World, mail: Mail) -> None:
+async def under_faults(world: World, mail: Mail, load: Callable[[Clients], Coroutine] = Clients.run) -> None:
+    """The main story. `load` runs until the faults stop."""
     clients, operator, sessions = Clients(world, mail), Operator(world), Sessions(world)
     world.observers.append(sessions)
     world.spawn(sessions.watch_deadlines())
     await clients.set_up()
-    tasks = [world.spawn(clients.run()), world.spawn(Nemesis(world).run())]
+    tasks = [world.spawn(load(clients)), world.spawn(Nemesis(world).run())]
     await asyncio.sleep(world.chance.uniform(0, 1))
     await operator.add_cells()
     tasks += world.spawn(clients.register()), world.spawn(clients.renew()), world.spawn(operator.run())
