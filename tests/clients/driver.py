@@ -23,6 +23,8 @@ What goes on for a while has an `event` each time before, until it fails or is s
 | `connect` | `endpoints`, `timeout_s`; perhaps `ca_file`, `cert_file`, `key_file`, `token[_file]` | | |
 | `put` | `key`, `value`; perhaps `lease_id` | `revision` | |
 | `get` | `key` | `value`, `version`; nothing if there is none | |
+| `increment` | `key`, `ttl_s`; perhaps `owner` | `value`, `expire_s` (Unix time) | |
+| `touch` | the same | `value`, `expire_s`; nothing if there is none | |
 | `register` | `user_id`, `device_id` | | |
 | `revoke` | `user_id` | | |
 | `send` | `sender_id`, `user_id`, `message_id`, `text` | `revision`, `duplicate` | |

@@ -108,6 +108,14 @@ class PythonDriver:
         kv = (await self._client.kv.get(key.encode())).kv
         return {} if kv is None else {"value": kv.value.decode(), "version": kv.version}
 
+    async def increment(self, key: str, ttl_s: float, owner: str | None = None) -> dict[str, Any]:
+        counter = await self._client.kv.increment(key.encode(), ttl_s=ttl_s, owner=owner)
+        return {"value": counter.value, "expire_s": int(counter.expire_time.timestamp())}
+
+    async def touch(self, key: str, ttl_s: float, owner: str | None = None) -> dict[str, Any]:
+        kv = (await self._client.kv.touch(key.encode(), ttl_s=ttl_s, owner=owner)).kv
+        return {} if kv is None else {"value": kv.value.decode(), "expire_s": int(kv.expire_time.timestamp())}
+
     async def register(self, user_id: str, device_id: str) -> None:
         await self._client.sessions.register_device(user_id, device_id)
 

@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from kvraft.testing import LocalCluster
-from tests.clients import conversation, earlier_attempts, receivers, scripts, stream_ends
+from tests.clients import conversation, counters, earlier_attempts, receivers, scripts, stream_ends
 from tests.clients.driver import Driver
 from tests.clients.languages import LANGUAGES, Language
 from tests.clients.secured import secured_cluster
@@ -49,6 +49,18 @@ def test_library_survives_leader_failures(language: Language, cluster: LocalClus
 
 def test_library_retries_unanswered_calls(language: Language, cluster: LocalCluster) -> None:
     play(language, scripts.repeats_what_was_not_answered, cluster)
+
+
+def test_library_increments_exactly_once(language: Language, cluster: LocalCluster) -> None:
+    play(language, counters.counts_over_a_lossy_link, cluster)
+
+
+def test_library_touches_a_key(language: Language, cluster: LocalCluster) -> None:
+    play(language, counters.touches, cluster)
+
+
+def test_library_batches_increments_and_touches_for_the_leader(language: Language) -> None:
+    play(language, counters.batches_for_the_leader)
 
 
 def test_library_handles_a_device_takeover(language: Language, cluster: LocalCluster) -> None:

@@ -10,7 +10,7 @@ import pytest
 from kvraft.api.shards import shard_of
 from kvraft.client import Client
 from kvraft.testing import LocalCluster
-from tests.clients import conversation, scripts
+from tests.clients import conversation, counters, scripts
 from tests.clients.driver import Driver
 from tests.clients.languages import LANGUAGES, Language
 from tests.clients.secured import PATIENCE_S, admin, connect, secured_cluster
@@ -89,3 +89,23 @@ def test_a_device_in_another_cell_is_taken_over(language: Language, cluster: Loc
 def test_the_messenger_features_work_across_cells(language: Language, cluster: LocalCluster) -> None:
     asyncio.run(place(cluster, speaker=0, listener=1))
     play(language, conversation.converses, cluster)
+
+
+@pytest.mark.sampled
+def test_owned_counters_are_exact_in_two_cells(language: Language, cluster: LocalCluster) -> None:
+    asyncio.run(place(cluster, near=0, far=1))
+    play(language, counters.counts_over_a_lossy_link, cluster, ("near", "far"))
+    play(language, counters.touches, cluster, "far")
+
+
+@pytest.mark.sampled
+def test_an_owned_counter_is_exact_while_cell_0_is_down(language: Language, cluster: LocalCluster) -> None:
+    """One client lives through the start of the outage, and the next one starts during it."""
+    asyncio.run(place(cluster, survivor=1))
+    try:
+        play(language, counters.counts_while_cell_0_dies, cluster, "survivor")
+        play(language, counters.counts_over_a_lossy_link, cluster, ("survivor",), 1)
+    finally:
+        for node_id in cluster.nodes_of(0):
+            cluster.kill(node_id)
+            cluster.start(node_id)

@@ -55,6 +55,14 @@ const commands = {
     const { kv } = await client.kv.get({ key: Buffer.from(key) });
     return kv && { value: Buffer.from(kv.value).toString(), version: kv.version };
   },
+  async increment({ key, ttl_s, owner }) {
+    const sum = await client.kv.increment({ key: Buffer.from(key), ttl: { seconds: BigInt(ttl_s) }, owner });
+    return { value: sum.value, expire_s: sum.expireTime?.seconds };
+  },
+  async touch({ key, ttl_s, owner }) {
+    const { kv } = await client.kv.touch({ key: Buffer.from(key), ttl: { seconds: BigInt(ttl_s) }, owner });
+    return kv && { value: Buffer.from(kv.value).toString(), expire_s: kv.expireTime?.seconds };
+  },
   async register({ user_id, device_id }) {
     await client.sessions.registerDevice({ userId: user_id, deviceId: device_id });
   },

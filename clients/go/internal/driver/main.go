@@ -12,6 +12,8 @@ import (
 	"sync"
 	"time"
 
+	"google.golang.org/protobuf/types/known/durationpb"
+
 	"kvraft.dev/go/kvraft"
 	kvraftv1 "kvraft.dev/go/kvraft/v1"
 )
@@ -30,6 +32,7 @@ type request struct {
 	TokenFile     string  `json:"token_file"`
 	Key           string  `json:"key"`
 	Value         string  `json:"value"`
+	Owner         *string `json:"owner"`
 	LeaseID       uint64  `json:"lease_id"`
 	UserID        string  `json:"user_id"`
 	DeviceID      string  `json:"device_id"`
@@ -134,6 +137,17 @@ func (r request) serve(ctx context.Context, state *running) (object, error) {
 			return object{}, err
 		}
 		return object{"value": string(found.Kv.Value), "version": found.Kv.Version}, nil
+	case "increment":
+		increment := &kvraftv1.IncrementRequest{Key: []byte(r.Key), Ttl: durationpb.New(ttl), Owner: r.Owner}
+		sum, err := client.KV.Increment(ctx, increment)
+		return object{"value": sum.GetValue(), "expire_s": sum.GetExpireTime().GetSeconds()}, err
+	case "touch":
+		touch := &kvraftv1.TouchRequest{Key: []byte(r.Key), Ttl: durationpb.New(ttl), Owner: r.Owner}
+		found, err := client.KV.Touch(ctx, touch)
+		if err != nil || found.Kv == nil {
+			return object{}, err
+		}
+		return object{"value": string(found.Kv.Value), "expire_s": found.Kv.GetExpireTime().GetSeconds()}, nil
 	case "register":
 		device := &kvraftv1.RegisterDeviceRequest{UserId: r.UserID, DeviceId: r.DeviceID}
 		_, err := client.Sessions.RegisterDevice(ctx, device)

@@ -6,6 +6,7 @@ import com.google.gson.FieldNamingPolicy;
 import com.google.gson.Gson;
 import com.google.gson.GsonBuilder;
 import com.google.gson.annotations.SerializedName;
+import com.google.protobuf.Timestamp;
 import dev.kvraft.v1.ContentType;
 import dev.kvraft.v1.KeyValue;
 import dev.kvraft.v1.Message;
@@ -21,6 +22,7 @@ import java.time.Duration;
 import java.util.HashMap;
 import java.util.List;
 import java.util.Map;
+import java.util.Optional;
 import java.util.concurrent.CancellationException;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.ConcurrentHashMap;
@@ -48,6 +50,7 @@ public final class Driver {
             String tokenFile,
             String key,
             String value,
+            String owner,
             long leaseId,
             String userId,
             String deviceId,
@@ -110,6 +113,8 @@ public final class Driver {
             case "connect" -> connect(request);
             case "put" -> put(request);
             case "get" -> get(request);
+            case "increment" -> increment(request);
+            case "touch" -> touch(request);
             case "register" -> register(request);
             case "revoke" ->
                 client.sessions()
@@ -180,6 +185,37 @@ public final class Driver {
             KeyValue kv = found.getKv();
             return found.hasKv() ? Map.of("value", kv.getValue().toStringUtf8(), "version", kv.getVersion()) : null;
         });
+    }
+
+    private static com.google.protobuf.Duration ttl(Request request) {
+        return com.google.protobuf.Duration.newBuilder()
+                .setSeconds((long) request.ttlS)
+                .build();
+    }
+
+    private CompletableFuture<?> increment(Request request) {
+        return client.kv()
+                .increment(increment -> {
+                    increment.setKey(copyFromUtf8(request.key)).setTtl(ttl(request));
+                    Optional.ofNullable(request.owner).ifPresent(increment::setOwner);
+                })
+                .thenApply(sum -> keyResult(sum.getValue(), sum.getExpireTime()));
+    }
+
+    private CompletableFuture<?> touch(Request request) {
+        return client.kv()
+                .touch(touch -> {
+                    touch.setKey(copyFromUtf8(request.key)).setTtl(ttl(request));
+                    Optional.ofNullable(request.owner).ifPresent(touch::setOwner);
+                })
+                .thenApply(found -> {
+                    KeyValue kv = found.getKv();
+                    return found.hasKv() ? keyResult(kv.getValue().toStringUtf8(), kv.getExpireTime()) : null;
+                });
+    }
+
+    private static Map<String, Object> keyResult(Object value, Timestamp expireTime) {
+        return Map.of("value", value, "expire_s", expireTime.getSeconds());
     }
 
     private CompletableFuture<?> register(Request request) {
