@@ -473,7 +473,7 @@ $(PEERS)/.installed-ejabberd: | $(VENV)/.installed
 	@$(BIN)/python -m bench.chat.debian
 	@touch $@
 
-$(PEERS)/chat: $(GENERATOR)/go.mod $(wildcard $(GENERATOR)/chat/*.go clients/go/kvraft/v1/*.go)
+$(PEERS)/chat: $(GENERATOR)/go.mod $(wildcard $(GENERATOR)/chat/*.go clients/go/kvraft/*.go clients/go/kvraft/v1/*.go)
 	@go -C $(GENERATOR) build -o $(PEERS_PATH)/$(@F) ./chat
 
 # `python -m bench.chat --help` describes the options. The peers are installed only if they take part. Examples:

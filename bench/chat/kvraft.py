@@ -53,13 +53,22 @@ class Cluster:
         self._auth = LocalAuth(directory, certificates)
         self._auth.provision(endpoints_of(nodes.cells[0]), timeout_s=START_S)
 
+    @property
+    def _tls_flags(self) -> list[str]:
+        files = {"ca": self._tls.ca_file, "cert": self._tls.cert_file, "key": self._tls.key_file}
+        return [f"--{name}-file={path}" for name, path in files.items()]
+
+    @property
+    def service_flags(self) -> list[str]:
+        """The flags with which a generator authenticates as a service."""
+        return [*self._tls_flags, f"--token-file={self._auth.service_token_file}"]
+
     @contextmanager
     def gateway(
         self, users: int, workers: int, port: int | None = None, extra_flags: Sequence[str] = ()
     ) -> Iterator[Servers]:
         """Runs a gateway for this number of users."""
-        files = {"ca": self._tls.ca_file, "cert": self._tls.cert_file, "key": self._tls.key_file}
-        flags = [f"--{name}-file={path}" for name, path in files.items()]
+        flags = self._tls_flags
         flags.append(f"--connections-max={max(12_000, users + _HTTP_CONNECTIONS_MAX + 100)}")
         flags += kvraft_cluster.release_flags(*self._program)
         flags += extra_flags

@@ -87,7 +87,7 @@ def main(
     before: Path | None,
     generator: Path,
 ) -> None:
-    """Measure a leader's work per chat message, as one of many cells."""
+    """Measure a leader's work per chat message or write of a key, as one of many cells."""
     # Raise an exception, as Ctrl-C does, so that the servers are stopped.
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(128 + signal.SIGTERM))
     if placed and any("--realistic" in VARIANTS[each] for each in variants):

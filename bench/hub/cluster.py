@@ -51,12 +51,18 @@ _SDK = (
     "--realistic",
     f"--sdk={Path(__file__).parents[1]}/generator/chat/sdk/main.mjs",
 )
+_KEYS = ("--system=kvraft-keys",)
+_KEY_OPERATIONS = 3
+"""The warm-up gives each owner one of each."""
 VARIANTS = {
     "plain": (_DEVICE,),
     "replies": (_DEVICE,),
     "realistic": _REALISTIC,
     "realistic-encrypted": (*_REALISTIC, "--encrypted"),
     "sdk": _SDK,
+    "keys": _KEYS,
+    "keys-via-one": _KEYS,
+    "keys-via-all": _KEYS,
 }
 """The generator's flags for each load."""
 
@@ -76,6 +82,23 @@ class Case:
     def is_realistic(self) -> bool:
         return "--realistic" in VARIANTS[self.variant]
 
+    @property
+    def is_of_keys(self) -> bool:
+        return VARIANTS[self.variant] == _KEYS
+
+
+@dataclass(frozen=True, slots=True)
+class _Plan:
+    """What the generator does for a case."""
+
+    users: list[str]
+    in_flight: int
+    warm_up: int
+    """Messages that are not measured, because the first of a conversation costs more."""
+    messages: int
+    scale: float
+    """The generator's messages for each one that counts as the hub's."""
+
 
 @dataclass(frozen=True, slots=True)
 class Hub:
@@ -86,33 +109,31 @@ class Hub:
     cells: int
     pids: list[int]
     """The gateways and the nodes."""
+    leaders: list[str]
+    """The client address of each cell's leader."""
+    service_flags: list[str]
+    """Give the generator the credentials of a service."""
 
     def work_us(self, case: Case, load_program: Path, prefix: str) -> float:
-        """Returns the hub's work per message of its users, without its idle work. `prefix` makes the user IDs
-        new. Raises MeterError, GeneratorError."""
+        """Returns the hub's work per message of its users or per write of a key, without its idle work.
+        `prefix` makes the user IDs new. Raises MeterError, GeneratorError."""
         meter, servers = self.meter, self.servers
         hub_pid = servers.cells[load.cell_id(self.cells)][0]
-        command, is_realistic = [str(load_program), *VARIANTS[case.variant]], case.is_realistic
-        if is_realistic:
-            users, scale = (
-                load.spread(self.cells, _REALISTIC_USERS, servers.cell_of, prefix),
-                float(self.cells),
-            )
-            in_flight = max(1, case.depth * self.cells // _REALISTIC_DIVISOR)
-            warm_up = messages = case.messages // (_REALISTIC_DIVISOR * _CYCLE) * _CYCLE * self.cells
+        command = [str(load_program), *VARIANTS[case.variant]]
+        if case.is_of_keys:
+            plan = self._plan_keys(case, prefix)
+            command += self.service_flags
+            contacted = self.leaders if case.variant == "keys-via-all" else [self._hub_address]
+            servers = replace(servers, endpoints=contacted)
         else:
-            users, scale = (
-                load.ring(self.cells, USERS, case.crossing, servers.cell_of, prefix),
-                1 + case.crossing,
-            )
-            users, in_flight = users[: len(users) - len(users) % TEAM_SIZE], round(case.depth * scale)
-            warm_up, messages = len(users), case.messages
-        with generator.running(command, servers, users, has_tablets=is_realistic) as chat:
-            for count in (*range(_CONNECTING, len(users), _CONNECTING), len(users)):
-                chat.do("connect", users=count)
-            if is_realistic:
+            plan = self._plan_chat(case, prefix)
+        with generator.running(command, servers, plan.users, has_tablets=case.is_realistic) as chat:
+            if not case.is_of_keys:
+                for count in (*range(_CONNECTING, len(plan.users), _CONNECTING), len(plan.users)):
+                    chat.do("connect", users=count)
+            if case.is_realistic:
                 chat.do("teams")
-            self._run(chat, case, warm_up, in_flight)  # the first message of a conversation costs more
+            self._run(chat, case, plan.warm_up, plan.in_flight)
             meter.sleep(FLUSH_S)
             work_s, began_s = meter.work_s, meter.now_s
             meter.sleep(FLUSH_S)
@@ -120,15 +141,42 @@ class Hub:
             chat.do("reset")
             work_s, began_s = meter.work_s, meter.now_s
             with meter.stepped(hub_pid, chat.pid, self.pids):
-                completed = self._run(chat, case, messages, in_flight)
+                completed = self._run(chat, case, plan.messages, plan.in_flight)
             meter.sleep(FLUSH_S)
             used_s = meter.work_s - work_s - idle * (meter.now_s - began_s)
             verdict = chat.take_verdict()
-        if completed < messages or any(map(verdict.get, VIOLATIONS)):
-            raise MeterError(f"{completed} of {messages} messages were completed: {verdict}")
+        if completed < plan.messages or any(map(verdict.get, VIOLATIONS)):
+            raise MeterError(f"{completed} of {plan.messages} messages were completed: {verdict}")
         if hub_pid not in servers.leader_pids():
             raise MeterError("the hub has lost its leadership")
-        return used_s * 1e6 * scale / completed
+        return used_s * 1e6 * plan.scale / completed
+
+    @property
+    def _hub_address(self) -> str:
+        return self.leaders[load.cell_id(self.cells)]
+
+    def _plan_chat(self, case: Case, prefix: str) -> _Plan:
+        cells, cell_of = self.cells, self.servers.cell_of
+        if case.is_realistic:
+            users = load.spread(cells, _REALISTIC_USERS, cell_of, prefix)
+            in_flight = max(1, case.depth * cells // _REALISTIC_DIVISOR)
+            messages = case.messages // (_REALISTIC_DIVISOR * _CYCLE) * _CYCLE * cells
+            return _Plan(users, in_flight, warm_up=messages, messages=messages, scale=cells)
+        users, scale = load.ring(cells, USERS, case.crossing, cell_of, prefix), 1 + case.crossing
+        users = users[: len(users) - len(users) % TEAM_SIZE]
+        return _Plan(
+            users, round(case.depth * scale), warm_up=len(users), messages=case.messages, scale=scale
+        )
+
+    def _plan_keys(self, case: Case, prefix: str) -> _Plan:
+        """Callers that route by owner bring the hub only its own owners. Other callers bring it all."""
+        if case.variant == "keys":
+            owners = load.ring(self.cells, USERS, 0, self.servers.cell_of, prefix)
+        else:
+            owners = load.spread(self.cells, USERS, self.servers.cell_of, prefix)
+        scale = self.cells if case.variant == "keys-via-all" else 1
+        warm_up = _KEY_OPERATIONS * len(owners)
+        return _Plan(owners, case.depth * scale, warm_up=warm_up, messages=case.messages * scale, scale=scale)
 
     @staticmethod
     def _run(chat: Generator, case: Case, count: int, in_flight: int) -> int:
@@ -165,7 +213,9 @@ def running(directory: Path, python: str, cells: int, gateways: int) -> Iterator
         cluster = kvraft.Cluster(directory, nodes, certificates, gateway, issued_s=began_s)
         fronts = [stack.enter_context(cluster.gateway(4 * USERS, 1)) for _ in range(gateways)]
         servers = replace(fronts[0], endpoints=[each.endpoints[0] for each in fronts])
-        yield Hub(meter, servers, cells, [*pids, *(each.gateway_pid for each in fronts)])
+        every_pid = [*pids, *(each.gateway_pid for each in fronts)]
+        leaders = [members[min(members)].client_address for members in layout]
+        yield Hub(meter, servers, cells, every_pid, leaders, cluster.service_flags)
 
 
 def _make_first_lead(members: Members, tls: TlsFiles) -> None:

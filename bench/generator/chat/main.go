@@ -26,6 +26,7 @@ var systems = map[string]func(endpoints []string) (func(*user) device, error){
 	"kvraft-sdk":    appDevices,
 	"kvraft-rest":   restDevices,
 	"kvraft-device": protocolDevices,
+	keysSystem:      keyOwners,
 }
 
 var (

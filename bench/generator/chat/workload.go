@@ -164,6 +164,9 @@ func (w *workload) conversations(count int, isShuffled bool) (chan [2]*user, err
 // Chatter ends the running load, and returns the function that exchanges one message of the next. A direct conversation
 // has one message in flight at a time, so that a system cannot save work by merging read markers or receipts.
 func (w *workload) chatter(ctx context.Context, l load) (func(due time.Time), error) {
+	if *system == keysSystem {
+		return func(due time.Time) { w.writeKey(ctx, due) }, nil
+	}
 	if (l.IsMixed || w.isRealistic) && (w.teams == nil || l.InFlight > w.active || l.Peers > 0) {
 		return nil, errors.New("this load needs teams, and at most one conversation per user")
 	}
