@@ -46,7 +46,11 @@ def without_fingerprint(
         if known is None:
             assert command is not None
             part = command.list.commands[at] if scanned.is_list else command
-            is_user_data = _parsed(part, named)
+            if part.HasField("of_owner"):  # it names nobody else, and has no foreign rows
+                named.add(part.of_owner.owner_id)
+                is_user_data, part = True, None
+            else:
+                is_user_data = _parsed(part, named)
         else:
             part = None if scanned.is_list else command  # a plain command in a list has no foreign rows
             is_user_data = _plain(known, named)
@@ -83,10 +87,8 @@ def _plain(command: Plain, named: set[str]) -> bool:
 
 
 def _parsed(command: Command, named: set[str]) -> bool:
-    """Adds the IDs in a single command. Returns whether it is one of user data, or of an owner's keys."""
-    if command.HasField("of_owner"):
-        named.add(command.of_owner.owner_id)
-        return True
+    """Adds the IDs in a single command that is not for an owner's keys. Returns whether it is one of user
+    data."""
     if command.HasField("user_data"):
         _message(command.user_data, named)
         return True

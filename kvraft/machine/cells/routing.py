@@ -7,10 +7,9 @@ from typing import Any
 
 from kvraft.api.operations import carried, operations
 from kvraft.api.reasons import Reason
-from kvraft.api.shards import shard_of
 from kvraft.internal.v1 import command_pb2
 from kvraft.machine.results import Failed
-from kvraft.machine.shards import FEED, FROZEN, HOME, SERVED
+from kvraft.machine.shards import FEED, FROZEN, HOME, SERVED, of_owner
 from kvraft.v1 import operation_pb2, user_data_pb2
 
 MOVED, MOVING = Failed(Reason.SHARD_MOVED), Failed(Reason.SHARD_MOVING)
@@ -50,11 +49,11 @@ def shard_of_command(command: command_pb2.Command) -> int | None:
     """Returns the shard of a command, HOME, FEED, or None if any cell applies it."""
     kind = command.WhichOneof("command")
     if kind == "of_owner":
-        return shard_of(command.of_owner.owner_id)
+        return of_owner(command.of_owner.owner_id)
     if kind != "user_data":
         return None if kind in _OF_EVERY_CELL else HOME
     if owner_id := owner_of(command.user_data):
-        return shard_of(owner_id)
+        return of_owner(owner_id)
     if command.user_data.WhichOneof("command") in _OF_CELL_0:
         return HOME
     operation = _OPERATIONS.get(command.user_data.WhichOneof("command") or "")

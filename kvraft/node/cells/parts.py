@@ -143,7 +143,8 @@ def has_error(parts: list[Part]) -> bool:
 
 
 def is_send(part: Part) -> bool:
-    return part.command.user_data.HasField("send_message")
+    command = part.command
+    return command.HasField("user_data") and command.user_data.HasField("send_message")
 
 
 def lone_part(data: bytes, on_turn: Callable[[], None], host: RoutingHost) -> Part | None:

@@ -22,7 +22,7 @@ from kvraft.machine import plain
 from kvraft.machine.cells import routing
 from kvraft.machine.plain import Outgoing
 from kvraft.machine.results import Answer, Failed, ListResult
-from kvraft.machine.shards import HOME
+from kvraft.machine.shards import HOME, of_owner
 from kvraft.machine.users.changes import subscriptions
 from kvraft.machine.users.commands import reads_of
 from kvraft.node.cells import foreign_rows, request_ids, urgent
@@ -120,22 +120,24 @@ class Write(RoutedParts):
 
     def _new_part(self, command: Command, position: int, advance: Callable[[], None]) -> Part:
         """Returns a command's part. Unless it is a send, it needs a `shard_key` to be safe to retry."""
-        shard = routing.shard_of_command(command)
+        owner_id = command.of_owner.owner_id if (is_of_keys := command.HasField("of_owner")) else ""
+        shard = of_owner(owner_id) if is_of_keys else routing.shard_of_command(command)
         if shard is None or shard == HOME:
             self._at_home.append(part := Part(command, HOME, "", advance))
             return part
-        is_of_keys = command.HasField("of_owner")
         if not self._is_list:
             command = (
                 Command(of_owner=command.of_owner) if is_of_keys else Command(user_data=command.user_data)
             )
-        owner_id = command.of_owner.owner_id if is_of_keys else routing.owner_of(command.user_data)
-        part = Part(command, shard, owner_id, advance)
+        part = Part(command, shard, owner_id or routing.owner_of(command.user_data), advance)
         part.has_effects = not is_of_keys
         if not is_send(part) and not request_ids.is_repeatable(command):
             part.is_idempotent = self._has_id
             if self._has_id:
                 command.shard_key = request_ids.shard_key(self._request, position)
+        if is_of_keys:  # it reads no other shard, and no other owner's command reads its rows
+            part.stage, self._has_stored_results = Stage.READY, True
+            return part
         if reads_of(command.user_data) is None:
             part.stage = Stage.READY
         if command.user_data.WhichOneof("command") in _PREREQUISITES:

@@ -17,9 +17,10 @@ from functools import partial
 
 from kvraft.api import errors
 from kvraft.api.errors import RequestError
+from kvraft.api.protowire import Writer
 from kvraft.api.reasons import Reason
 from kvraft.internal.v1.command_pb2 import Command
-from kvraft.machine import shards
+from kvraft.machine import fields, shards
 from kvraft.machine.results import Answer, Failed, ListResult
 from kvraft.machine.shards import FEED
 from kvraft.machine.users.changes import recording
@@ -333,14 +334,17 @@ class RoutedParts:
     def _list_of(self, parts: list[Part]) -> bytes:
         """Encodes commands as a list with the caller's identity, but without the ID: they have
         `shard_key`s."""
-        request = self._request
-        listed = Command(
+        request, writer = self._request, Writer()
+        start = writer.begin(fields.Command_list)
+        for part in parts:
+            writer.data(fields.CommandList_commands, part.command.SerializeToString())
+        writer.end(start)
+        caller = Command(
             principal=request.principal,
             is_operator=request.is_operator,
             rights_revision=request.rights_revision,
         )
-        listed.list.commands.extend([part.command for part in parts])
-        return listed.SerializeToString()
+        return writer.take() + caller.SerializeToString()
 
     async def _call(self, cell_id: int, data: bytes, commands: int) -> Answer:
         host, work = self._host, self._work * commands // len(self._parts)
