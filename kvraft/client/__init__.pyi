@@ -204,6 +204,7 @@ from kvraft.client.messaging.history_results import Conversation as Conversation
 from kvraft.client.messaging.history_results import ConversationChange as ConversationChange
 from kvraft.client.messaging.history_results import ConversationPage as ConversationPage
 from kvraft.client.messaging.history_results import ConversationResult as ConversationResult
+from kvraft.client.messaging.history_results import DroppedMessages as DroppedMessages
 from kvraft.client.messaging.history_results import GroupSummary as GroupSummary
 from kvraft.client.messaging.history_results import HistoryPage as HistoryPage
 from kvraft.client.messaging.history_results import MarkReadResult as MarkReadResult
@@ -391,6 +392,7 @@ __all__ = [
     "DeviceResult",
     "DirectoryChanged",
     "DirectoryEntry",
+    "DroppedMessages",
     "EditMessageResult",
     "Election",
     "EraseUserResult",

@@ -60,6 +60,7 @@ NAMES = {
         "ConversationChange",
         "ConversationPage",
         "ConversationResult",
+        "DroppedMessages",
         "GroupSummary",
         "HistoryPage",
         "MarkReadResult",

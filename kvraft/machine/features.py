@@ -205,6 +205,10 @@ EXPIRING_KEYS = 9
 """A key can have a deadline of its own."""
 CONTACT_UPLOADS = 9
 """An update that leaves a contact unchanged writes nothing, and devices learn of changes to the account."""
+DROPPED_MESSAGES = 9
+"""When a block ends, the sender learns which messages it has dropped."""
+DEPARTURE_TITLES = 9
+"""The event of a member's departure has the group's title."""
 BUDGETS = 9
 """Work counts the bytes that a command removes or replaces, and large deletions take several commands."""
 JOB_QUEUES = 9

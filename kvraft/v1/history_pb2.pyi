@@ -176,7 +176,7 @@ class HistoryEntry(_message.Message):
     def __init__(self, revision: _Optional[int] = ..., message: _Optional[_Union[_message_pb2.Message, _Mapping]] = ..., accept_time: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ..., deleted: _Optional[bool] = ..., reactions: _Optional[_Union[_message_pb2.Reactions, _Mapping]] = ...) -> None: ...
 
 class Conversation(_message.Message):
-    __slots__ = ("peer_id", "group_id", "last_entry", "unread_count", "read_revision", "unavailable", "settings", "delivered_revision")
+    __slots__ = ("peer_id", "group_id", "last_entry", "unread_count", "read_revision", "unavailable", "settings", "delivered_revision", "dropped_messages")
     PEER_ID_FIELD_NUMBER: _ClassVar[int]
     GROUP_ID_FIELD_NUMBER: _ClassVar[int]
     LAST_ENTRY_FIELD_NUMBER: _ClassVar[int]
@@ -185,6 +185,7 @@ class Conversation(_message.Message):
     UNAVAILABLE_FIELD_NUMBER: _ClassVar[int]
     SETTINGS_FIELD_NUMBER: _ClassVar[int]
     DELIVERED_REVISION_FIELD_NUMBER: _ClassVar[int]
+    DROPPED_MESSAGES_FIELD_NUMBER: _ClassVar[int]
     peer_id: str
     group_id: str
     last_entry: HistoryEntry
@@ -193,7 +194,18 @@ class Conversation(_message.Message):
     unavailable: bool
     settings: _message_pb2.ConversationSettings
     delivered_revision: int
-    def __init__(self, peer_id: _Optional[str] = ..., group_id: _Optional[str] = ..., last_entry: _Optional[_Union[HistoryEntry, _Mapping]] = ..., unread_count: _Optional[int] = ..., read_revision: _Optional[int] = ..., unavailable: _Optional[bool] = ..., settings: _Optional[_Union[_message_pb2.ConversationSettings, _Mapping]] = ..., delivered_revision: _Optional[int] = ...) -> None: ...
+    dropped_messages: _containers.RepeatedCompositeFieldContainer[DroppedMessages]
+    def __init__(self, peer_id: _Optional[str] = ..., group_id: _Optional[str] = ..., last_entry: _Optional[_Union[HistoryEntry, _Mapping]] = ..., unread_count: _Optional[int] = ..., read_revision: _Optional[int] = ..., unavailable: _Optional[bool] = ..., settings: _Optional[_Union[_message_pb2.ConversationSettings, _Mapping]] = ..., delivered_revision: _Optional[int] = ..., dropped_messages: _Optional[_Iterable[_Union[DroppedMessages, _Mapping]]] = ...) -> None: ...
+
+class DroppedMessages(_message.Message):
+    __slots__ = ("user_id", "first_revision", "last_revision")
+    USER_ID_FIELD_NUMBER: _ClassVar[int]
+    FIRST_REVISION_FIELD_NUMBER: _ClassVar[int]
+    LAST_REVISION_FIELD_NUMBER: _ClassVar[int]
+    user_id: str
+    first_revision: int
+    last_revision: int
+    def __init__(self, user_id: _Optional[str] = ..., first_revision: _Optional[int] = ..., last_revision: _Optional[int] = ...) -> None: ...
 
 class ReadMarker(_message.Message):
     __slots__ = ("user_id", "read_revision")

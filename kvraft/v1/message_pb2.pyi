@@ -241,7 +241,7 @@ class MessageEvent(_message.Message):
         through_revision: int
         def __init__(self, through_revision: _Optional[int] = ...) -> None: ...
     class Membership(_message.Message):
-        __slots__ = ("change", "user_ids", "role", "new_owner_id")
+        __slots__ = ("change", "user_ids", "role", "new_owner_id", "title")
         class GroupRole(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
             __slots__ = ()
             GROUP_ROLE_UNSPECIFIED: _ClassVar[MessageEvent.Membership.GroupRole]
@@ -256,11 +256,13 @@ class MessageEvent(_message.Message):
         USER_IDS_FIELD_NUMBER: _ClassVar[int]
         ROLE_FIELD_NUMBER: _ClassVar[int]
         NEW_OWNER_ID_FIELD_NUMBER: _ClassVar[int]
+        TITLE_FIELD_NUMBER: _ClassVar[int]
         change: MembershipChange
         user_ids: _containers.RepeatedScalarFieldContainer[str]
         role: MessageEvent.Membership.GroupRole
         new_owner_id: str
-        def __init__(self, change: _Optional[_Union[MembershipChange, str]] = ..., user_ids: _Optional[_Iterable[str]] = ..., role: _Optional[_Union[MessageEvent.Membership.GroupRole, str]] = ..., new_owner_id: _Optional[str] = ...) -> None: ...
+        title: str
+        def __init__(self, change: _Optional[_Union[MembershipChange, str]] = ..., user_ids: _Optional[_Iterable[str]] = ..., role: _Optional[_Union[MessageEvent.Membership.GroupRole, str]] = ..., new_owner_id: _Optional[str] = ..., title: _Optional[str] = ...) -> None: ...
     EDITED_FIELD_NUMBER: _ClassVar[int]
     DELETED_FIELD_NUMBER: _ClassVar[int]
     READ_FIELD_NUMBER: _ClassVar[int]

@@ -48,6 +48,28 @@ async def test_edit_is_hidden_from_a_user_whose_departure_or_block_is_in_flight(
 
 
 @chatting
+async def test_a_sender_in_another_cell_learns_what_a_block_has_dropped(chat: Chat) -> None:
+    async def dropped() -> dict[str, list[tuple[str, int, int]]]:
+        listed = (await chat.client.read(history_pb2.ListConversationsRequest(user_id=ANN))).conversations
+        return {
+            each.peer_id or each.group_id: [
+                (one.user_id, one.first_revision, one.last_revision) for one in each.dropped_messages
+            ]
+            for each in listed
+        }
+
+    await chat.create_team()
+    scope = contact_pb2.BLOCK_SCOPE_DIRECT_AND_GROUPS
+    await write(chat, contact_pb2.BlockUserRequest(user_id=BOB, blocked_id=ANN, scope=scope))
+    revisions = {to: (await chat.send(ANN, to, "m")).header.revision for to in (BOB, "team")}
+    await chat.settle()
+    assert await dropped() == {BOB: [], "team": []}
+    await write(chat, contact_pb2.UnblockUserRequest(user_id=BOB, blocked_id=ANN))
+    await chat.settle()
+    assert await dropped() == {to: [(BOB, each, each)] for to, each in revisions.items()}
+
+
+@chatting
 async def test_messages_disappear_from_pending_effects_and_after_a_move(chat: Chat) -> None:
     async def set_lifetime(seconds: int) -> None:
         settings = {"disappear_after": {"seconds": seconds}}

@@ -124,7 +124,9 @@ MODULES: dict[str, list[Entry]] = {
                 "deleted": Result("MessageDeleted", defaults_from="moderator_id"),
                 "reacted": Result("ReactionChanged"),
                 "read": Result("MessagesRead"),
-                "membership": Result("MembershipChanged", optional="role", defaults_from="role"),
+                "membership": Result(
+                    "MembershipChanged", omit="title", optional="role", defaults_from="role"
+                ),
                 "group_update": Result(
                     "GroupUpdated",
                     defaults_from="title",
@@ -156,6 +158,7 @@ MODULES: dict[str, list[Entry]] = {
         ),
     ],
     "messaging.history_results": [
+        Result("DroppedMessages"),
         Result("Conversation", optional="last_entry", defaults_from="unavailable"),
         Result("ReadMarker"),
         Result("ConversationResult", "GetConversationResponse", defaults_from="read_markers_incomplete"),

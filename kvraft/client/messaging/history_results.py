@@ -13,6 +13,22 @@ from kvraft.v1 import history_pb2, message_pb2
 
 
 @dataclass(frozen=True, slots=True)
+class DroppedMessages:
+    """A range of a user's messages that never reached another participant, who was blocking the user."""
+
+    user_id: str
+    """ID of the participant."""
+    first_revision: int
+    """Revision of the first message."""
+    last_revision: int
+    """Revision of the last message."""
+
+    @classmethod
+    def of(cls, message: history_pb2.DroppedMessages) -> DroppedMessages:
+        return cls(message.user_id, message.first_revision, message.last_revision)
+
+
+@dataclass(frozen=True, slots=True)
 class Conversation:
     """A conversation as one user sees it."""
 
@@ -36,6 +52,9 @@ class Conversation:
     delivered_revision: int = 0
     """Revision of the user's last message that another participant has received (0: none). It is recorded
     only while one of the user's devices asks for receipt markers, as the chat SDK does."""
+    dropped_messages: tuple[DroppedMessages, ...] = ()
+    """The user's messages that a block has dropped, as up to 100 ranges, oldest first. A range appears only
+    when its block has ended. That participant's markers and receipts do not apply to it."""
 
     @classmethod
     def of(cls, message: history_pb2.Conversation) -> Conversation:
@@ -48,6 +67,7 @@ class Conversation:
             message.unavailable,
             ConversationSettings.of(message.settings),
             message.delivered_revision,
+            tuple(map(DroppedMessages.of, message.dropped_messages)),
         )
 
 

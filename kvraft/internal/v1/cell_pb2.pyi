@@ -1,3 +1,6 @@
+import datetime
+
+from google.protobuf import timestamp_pb2 as _timestamp_pb2
 from kvraft.internal.v1 import media_row_pb2 as _media_row_pb2
 from kvraft.v1 import cell_pb2 as _cell_pb2
 from kvraft.v1 import contact_pb2 as _contact_pb2
@@ -18,6 +21,30 @@ class StateRow(_message.Message):
     key: bytes
     value: bytes
     def __init__(self, key: _Optional[bytes] = ..., value: _Optional[bytes] = ...) -> None: ...
+
+class BlockRow(_message.Message):
+    __slots__ = ("user_id", "scope", "block_time", "widen_time", "dropped")
+    USER_ID_FIELD_NUMBER: _ClassVar[int]
+    SCOPE_FIELD_NUMBER: _ClassVar[int]
+    BLOCK_TIME_FIELD_NUMBER: _ClassVar[int]
+    WIDEN_TIME_FIELD_NUMBER: _ClassVar[int]
+    DROPPED_FIELD_NUMBER: _ClassVar[int]
+    user_id: str
+    scope: _contact_pb2.BlockScope
+    block_time: _timestamp_pb2.Timestamp
+    widen_time: _timestamp_pb2.Timestamp
+    dropped: _containers.RepeatedCompositeFieldContainer[DroppedRange]
+    def __init__(self, user_id: _Optional[str] = ..., scope: _Optional[_Union[_contact_pb2.BlockScope, str]] = ..., block_time: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ..., widen_time: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ..., dropped: _Optional[_Iterable[_Union[DroppedRange, _Mapping]]] = ...) -> None: ...
+
+class DroppedRange(_message.Message):
+    __slots__ = ("group_id", "first_revision", "last_revision")
+    GROUP_ID_FIELD_NUMBER: _ClassVar[int]
+    FIRST_REVISION_FIELD_NUMBER: _ClassVar[int]
+    LAST_REVISION_FIELD_NUMBER: _ClassVar[int]
+    group_id: str
+    first_revision: int
+    last_revision: int
+    def __init__(self, group_id: _Optional[str] = ..., first_revision: _Optional[int] = ..., last_revision: _Optional[int] = ...) -> None: ...
 
 class CellRow(_message.Message):
     __slots__ = ("cell_id", "secret", "since_revision", "since_ms")
@@ -458,7 +485,7 @@ class OutboxEntry(_message.Message):
     def __init__(self, source: _Optional[int] = ..., destination: _Optional[int] = ..., seq: _Optional[int] = ..., effect: _Optional[_Union[Effect, _Mapping]] = ..., is_urgent: _Optional[bool] = ..., previous_seq: _Optional[int] = ...) -> None: ...
 
 class Effect(_message.Message):
-    __slots__ = ("owner_ids", "revision", "clock_ms", "message", "body_id", "incarnations", "has_copy", "enqueue", "keep_for_sender", "marker", "joined", "left", "erased", "change", "reaction", "reaction_erasure", "sessions", "revocations", "media_share", "media_withdrawal", "media_unlink", "media_reader", "feed_entry", "feed_erasure", "keys_changed", "directory_changed", "erasure", "erased_user", "log_floor_request", "log_floor", "cancellation", "media_removal", "media_probe", "media_release", "media_revocation", "media_deletion", "disappearance", "claim_token", "unclaim_token", "release_token", "claim_old_tokens", "group_changed", "group_announced", "membership", "flush", "blocked", "imported_user", "direct_import", "group_import")
+    __slots__ = ("owner_ids", "revision", "clock_ms", "message", "body_id", "incarnations", "has_copy", "enqueue", "keep_for_sender", "marker", "joined", "left", "erased", "change", "reaction", "reaction_erasure", "sessions", "revocations", "media_share", "media_withdrawal", "media_unlink", "media_reader", "feed_entry", "feed_erasure", "keys_changed", "directory_changed", "erasure", "erased_user", "log_floor_request", "log_floor", "cancellation", "media_removal", "media_probe", "media_release", "media_revocation", "media_deletion", "disappearance", "claim_token", "unclaim_token", "release_token", "claim_old_tokens", "group_changed", "group_announced", "membership", "flush", "blocked", "dropped", "imported_user", "direct_import", "group_import")
     class ImportedEntry(_message.Message):
         __slots__ = ("revision", "sender_id", "message_id", "encoded", "number", "floor_revision")
         REVISION_FIELD_NUMBER: _ClassVar[int]
@@ -653,6 +680,13 @@ class Effect(_message.Message):
         blocked_ids: _containers.RepeatedScalarFieldContainer[str]
         spans: _containers.RepeatedScalarFieldContainer[int]
         def __init__(self, after_revision: _Optional[int] = ..., notifies: _Optional[bool] = ..., blocked_ids: _Optional[_Iterable[str]] = ..., spans: _Optional[_Iterable[int]] = ...) -> None: ...
+    class Dropped(_message.Message):
+        __slots__ = ("blocker_id", "ranges")
+        BLOCKER_ID_FIELD_NUMBER: _ClassVar[int]
+        RANGES_FIELD_NUMBER: _ClassVar[int]
+        blocker_id: str
+        ranges: _containers.RepeatedCompositeFieldContainer[DroppedRange]
+        def __init__(self, blocker_id: _Optional[str] = ..., ranges: _Optional[_Iterable[_Union[DroppedRange, _Mapping]]] = ...) -> None: ...
     class FeedErasure(_message.Message):
         __slots__ = ("user", "shard")
         USER_FIELD_NUMBER: _ClassVar[int]
@@ -753,6 +787,7 @@ class Effect(_message.Message):
     MEMBERSHIP_FIELD_NUMBER: _ClassVar[int]
     FLUSH_FIELD_NUMBER: _ClassVar[int]
     BLOCKED_FIELD_NUMBER: _ClassVar[int]
+    DROPPED_FIELD_NUMBER: _ClassVar[int]
     IMPORTED_USER_FIELD_NUMBER: _ClassVar[int]
     DIRECT_IMPORT_FIELD_NUMBER: _ClassVar[int]
     GROUP_IMPORT_FIELD_NUMBER: _ClassVar[int]
@@ -802,7 +837,8 @@ class Effect(_message.Message):
     membership: Effect.Membership
     flush: bool
     blocked: bool
+    dropped: Effect.Dropped
     imported_user: bool
     direct_import: Effect.DirectImport
     group_import: Effect.GroupImport
-    def __init__(self, owner_ids: _Optional[_Iterable[str]] = ..., revision: _Optional[int] = ..., clock_ms: _Optional[int] = ..., message: _Optional[bytes] = ..., body_id: _Optional[int] = ..., incarnations: _Optional[_Iterable[int]] = ..., has_copy: _Optional[bool] = ..., enqueue: _Optional[_Union[Effect.Enqueue, _Mapping]] = ..., keep_for_sender: _Optional[bool] = ..., marker: _Optional[_Union[Effect.Marker, _Mapping]] = ..., joined: _Optional[str] = ..., left: _Optional[str] = ..., erased: _Optional[_Union[Effect.Erased, _Mapping]] = ..., change: _Optional[_Union[Effect.Change, _Mapping]] = ..., reaction: _Optional[bool] = ..., reaction_erasure: _Optional[_Union[Effect.ReactionErasure, _Mapping]] = ..., sessions: _Optional[_Union[Effect.SessionChanges, _Mapping]] = ..., revocations: _Optional[_Union[RowsCommand, _Mapping]] = ..., media_share: _Optional[_Union[Effect.MediaShare, _Mapping]] = ..., media_withdrawal: _Optional[_Union[Effect.MediaShare, _Mapping]] = ..., media_unlink: _Optional[bytes] = ..., media_reader: _Optional[bool] = ..., feed_entry: _Optional[bytes] = ..., feed_erasure: _Optional[_Union[Effect.FeedErasure, _Mapping]] = ..., keys_changed: _Optional[_Union[Effect.DirectoryChange, _Mapping]] = ..., directory_changed: _Optional[_Union[Effect.DirectoryChange, _Mapping]] = ..., erasure: _Optional[bool] = ..., erased_user: _Optional[_Union[ErasedUser, _Mapping]] = ..., log_floor_request: _Optional[str] = ..., log_floor: _Optional[_Union[Effect.LogFloor, _Mapping]] = ..., cancellation: _Optional[_Union[Effect.Cancellation, _Mapping]] = ..., media_removal: _Optional[_Union[Effect.MediaCopies, _Mapping]] = ..., media_probe: _Optional[_Union[Effect.MediaCopies, _Mapping]] = ..., media_release: _Optional[_Union[Effect.MediaCopies, _Mapping]] = ..., media_revocation: _Optional[_Union[Effect.MediaCopies, _Mapping]] = ..., media_deletion: _Optional[_Union[Effect.MediaShare, _Mapping]] = ..., disappearance: _Optional[_Union[Effect.Disappearance, _Mapping]] = ..., claim_token: _Optional[_Union[Effect.TokenClaim, _Mapping]] = ..., unclaim_token: _Optional[_Union[Effect.TokenClaim, _Mapping]] = ..., release_token: _Optional[_Union[Effect.TokenClaim, _Mapping]] = ..., claim_old_tokens: _Optional[bool] = ..., group_changed: _Optional[str] = ..., group_announced: _Optional[str] = ..., membership: _Optional[_Union[Effect.Membership, _Mapping]] = ..., flush: _Optional[bool] = ..., blocked: _Optional[bool] = ..., imported_user: _Optional[bool] = ..., direct_import: _Optional[_Union[Effect.DirectImport, _Mapping]] = ..., group_import: _Optional[_Union[Effect.GroupImport, _Mapping]] = ...) -> None: ...
+    def __init__(self, owner_ids: _Optional[_Iterable[str]] = ..., revision: _Optional[int] = ..., clock_ms: _Optional[int] = ..., message: _Optional[bytes] = ..., body_id: _Optional[int] = ..., incarnations: _Optional[_Iterable[int]] = ..., has_copy: _Optional[bool] = ..., enqueue: _Optional[_Union[Effect.Enqueue, _Mapping]] = ..., keep_for_sender: _Optional[bool] = ..., marker: _Optional[_Union[Effect.Marker, _Mapping]] = ..., joined: _Optional[str] = ..., left: _Optional[str] = ..., erased: _Optional[_Union[Effect.Erased, _Mapping]] = ..., change: _Optional[_Union[Effect.Change, _Mapping]] = ..., reaction: _Optional[bool] = ..., reaction_erasure: _Optional[_Union[Effect.ReactionErasure, _Mapping]] = ..., sessions: _Optional[_Union[Effect.SessionChanges, _Mapping]] = ..., revocations: _Optional[_Union[RowsCommand, _Mapping]] = ..., media_share: _Optional[_Union[Effect.MediaShare, _Mapping]] = ..., media_withdrawal: _Optional[_Union[Effect.MediaShare, _Mapping]] = ..., media_unlink: _Optional[bytes] = ..., media_reader: _Optional[bool] = ..., feed_entry: _Optional[bytes] = ..., feed_erasure: _Optional[_Union[Effect.FeedErasure, _Mapping]] = ..., keys_changed: _Optional[_Union[Effect.DirectoryChange, _Mapping]] = ..., directory_changed: _Optional[_Union[Effect.DirectoryChange, _Mapping]] = ..., erasure: _Optional[bool] = ..., erased_user: _Optional[_Union[ErasedUser, _Mapping]] = ..., log_floor_request: _Optional[str] = ..., log_floor: _Optional[_Union[Effect.LogFloor, _Mapping]] = ..., cancellation: _Optional[_Union[Effect.Cancellation, _Mapping]] = ..., media_removal: _Optional[_Union[Effect.MediaCopies, _Mapping]] = ..., media_probe: _Optional[_Union[Effect.MediaCopies, _Mapping]] = ..., media_release: _Optional[_Union[Effect.MediaCopies, _Mapping]] = ..., media_revocation: _Optional[_Union[Effect.MediaCopies, _Mapping]] = ..., media_deletion: _Optional[_Union[Effect.MediaShare, _Mapping]] = ..., disappearance: _Optional[_Union[Effect.Disappearance, _Mapping]] = ..., claim_token: _Optional[_Union[Effect.TokenClaim, _Mapping]] = ..., unclaim_token: _Optional[_Union[Effect.TokenClaim, _Mapping]] = ..., release_token: _Optional[_Union[Effect.TokenClaim, _Mapping]] = ..., claim_old_tokens: _Optional[bool] = ..., group_changed: _Optional[str] = ..., group_announced: _Optional[str] = ..., membership: _Optional[_Union[Effect.Membership, _Mapping]] = ..., flush: _Optional[bool] = ..., blocked: _Optional[bool] = ..., dropped: _Optional[_Union[Effect.Dropped, _Mapping]] = ..., imported_user: _Optional[bool] = ..., direct_import: _Optional[_Union[Effect.DirectImport, _Mapping]] = ..., group_import: _Optional[_Union[Effect.GroupImport, _Mapping]] = ...) -> None: ...

@@ -192,8 +192,11 @@ type Conversation struct {
 	// Revision of the user's last message that another participant has received (0: none). It is recorded
 	// only while one of the user's devices has `Hello.receipt_markers`.
 	DeliveredRevision uint64 `protobuf:"varint,8,opt,name=delivered_revision,json=deliveredRevision,proto3" json:"delivered_revision,omitempty"`
-	unknownFields     protoimpl.UnknownFields
-	sizeCache         protoimpl.SizeCache
+	// The user's messages that a block has dropped, as up to 100 ranges, oldest first. A range appears
+	// only when its block has ended. That participant's markers and receipts do not apply to it.
+	DroppedMessages []*DroppedMessages `protobuf:"bytes,9,rep,name=dropped_messages,json=droppedMessages,proto3" json:"dropped_messages,omitempty"`
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
 }
 
 func (x *Conversation) Reset() {
@@ -293,6 +296,13 @@ func (x *Conversation) GetDeliveredRevision() uint64 {
 	return 0
 }
 
+func (x *Conversation) GetDroppedMessages() []*DroppedMessages {
+	if x != nil {
+		return x.DroppedMessages
+	}
+	return nil
+}
+
 type isConversation_Conversation interface {
 	isConversation_Conversation()
 }
@@ -311,6 +321,70 @@ func (*Conversation_PeerId) isConversation_Conversation() {}
 
 func (*Conversation_GroupId) isConversation_Conversation() {}
 
+// A range of a user's messages that never reached another participant, who was blocking the user.
+type DroppedMessages struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// ID of the participant.
+	UserId string `protobuf:"bytes,1,opt,name=user_id,json=userId,proto3" json:"user_id,omitempty"`
+	// Revision of the first message.
+	FirstRevision uint64 `protobuf:"varint,2,opt,name=first_revision,json=firstRevision,proto3" json:"first_revision,omitempty"`
+	// Revision of the last message.
+	LastRevision  uint64 `protobuf:"varint,3,opt,name=last_revision,json=lastRevision,proto3" json:"last_revision,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *DroppedMessages) Reset() {
+	*x = DroppedMessages{}
+	mi := &file_kvraft_v1_history_proto_msgTypes[2]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *DroppedMessages) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*DroppedMessages) ProtoMessage() {}
+
+func (x *DroppedMessages) ProtoReflect() protoreflect.Message {
+	mi := &file_kvraft_v1_history_proto_msgTypes[2]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use DroppedMessages.ProtoReflect.Descriptor instead.
+func (*DroppedMessages) Descriptor() ([]byte, []int) {
+	return file_kvraft_v1_history_proto_rawDescGZIP(), []int{2}
+}
+
+func (x *DroppedMessages) GetUserId() string {
+	if x != nil {
+		return x.UserId
+	}
+	return ""
+}
+
+func (x *DroppedMessages) GetFirstRevision() uint64 {
+	if x != nil {
+		return x.FirstRevision
+	}
+	return 0
+}
+
+func (x *DroppedMessages) GetLastRevision() uint64 {
+	if x != nil {
+		return x.LastRevision
+	}
+	return 0
+}
+
 // How far another participant has read, according to their read receipts. In a group, it does not
 // apply to messages that were sent while they were not a member.
 type ReadMarker struct {
@@ -325,7 +399,7 @@ type ReadMarker struct {
 
 func (x *ReadMarker) Reset() {
 	*x = ReadMarker{}
-	mi := &file_kvraft_v1_history_proto_msgTypes[2]
+	mi := &file_kvraft_v1_history_proto_msgTypes[3]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -337,7 +411,7 @@ func (x *ReadMarker) String() string {
 func (*ReadMarker) ProtoMessage() {}
 
 func (x *ReadMarker) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_history_proto_msgTypes[2]
+	mi := &file_kvraft_v1_history_proto_msgTypes[3]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -350,7 +424,7 @@ func (x *ReadMarker) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReadMarker.ProtoReflect.Descriptor instead.
 func (*ReadMarker) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_history_proto_rawDescGZIP(), []int{2}
+	return file_kvraft_v1_history_proto_rawDescGZIP(), []int{3}
 }
 
 func (x *ReadMarker) GetUserId() string {
@@ -387,7 +461,7 @@ type ListConversationsRequest struct {
 
 func (x *ListConversationsRequest) Reset() {
 	*x = ListConversationsRequest{}
-	mi := &file_kvraft_v1_history_proto_msgTypes[3]
+	mi := &file_kvraft_v1_history_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -399,7 +473,7 @@ func (x *ListConversationsRequest) String() string {
 func (*ListConversationsRequest) ProtoMessage() {}
 
 func (x *ListConversationsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_history_proto_msgTypes[3]
+	mi := &file_kvraft_v1_history_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -412,7 +486,7 @@ func (x *ListConversationsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListConversationsRequest.ProtoReflect.Descriptor instead.
 func (*ListConversationsRequest) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_history_proto_rawDescGZIP(), []int{3}
+	return file_kvraft_v1_history_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *ListConversationsRequest) GetUserId() string {
@@ -465,7 +539,7 @@ type ListConversationsResponse struct {
 
 func (x *ListConversationsResponse) Reset() {
 	*x = ListConversationsResponse{}
-	mi := &file_kvraft_v1_history_proto_msgTypes[4]
+	mi := &file_kvraft_v1_history_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -477,7 +551,7 @@ func (x *ListConversationsResponse) String() string {
 func (*ListConversationsResponse) ProtoMessage() {}
 
 func (x *ListConversationsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_history_proto_msgTypes[4]
+	mi := &file_kvraft_v1_history_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -490,7 +564,7 @@ func (x *ListConversationsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListConversationsResponse.ProtoReflect.Descriptor instead.
 func (*ListConversationsResponse) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_history_proto_rawDescGZIP(), []int{4}
+	return file_kvraft_v1_history_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *ListConversationsResponse) GetHeader() *ResponseHeader {
@@ -543,7 +617,7 @@ type GetConversationRequest struct {
 
 func (x *GetConversationRequest) Reset() {
 	*x = GetConversationRequest{}
-	mi := &file_kvraft_v1_history_proto_msgTypes[5]
+	mi := &file_kvraft_v1_history_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -555,7 +629,7 @@ func (x *GetConversationRequest) String() string {
 func (*GetConversationRequest) ProtoMessage() {}
 
 func (x *GetConversationRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_history_proto_msgTypes[5]
+	mi := &file_kvraft_v1_history_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -568,7 +642,7 @@ func (x *GetConversationRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetConversationRequest.ProtoReflect.Descriptor instead.
 func (*GetConversationRequest) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_history_proto_rawDescGZIP(), []int{5}
+	return file_kvraft_v1_history_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *GetConversationRequest) GetUserId() string {
@@ -675,7 +749,7 @@ type GetConversationResponse struct {
 
 func (x *GetConversationResponse) Reset() {
 	*x = GetConversationResponse{}
-	mi := &file_kvraft_v1_history_proto_msgTypes[6]
+	mi := &file_kvraft_v1_history_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -687,7 +761,7 @@ func (x *GetConversationResponse) String() string {
 func (*GetConversationResponse) ProtoMessage() {}
 
 func (x *GetConversationResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_history_proto_msgTypes[6]
+	mi := &file_kvraft_v1_history_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -700,7 +774,7 @@ func (x *GetConversationResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetConversationResponse.ProtoReflect.Descriptor instead.
 func (*GetConversationResponse) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_history_proto_rawDescGZIP(), []int{6}
+	return file_kvraft_v1_history_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *GetConversationResponse) GetHeader() *ResponseHeader {
@@ -753,7 +827,7 @@ type GetUnreadTotalRequest struct {
 
 func (x *GetUnreadTotalRequest) Reset() {
 	*x = GetUnreadTotalRequest{}
-	mi := &file_kvraft_v1_history_proto_msgTypes[7]
+	mi := &file_kvraft_v1_history_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -765,7 +839,7 @@ func (x *GetUnreadTotalRequest) String() string {
 func (*GetUnreadTotalRequest) ProtoMessage() {}
 
 func (x *GetUnreadTotalRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_history_proto_msgTypes[7]
+	mi := &file_kvraft_v1_history_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -778,7 +852,7 @@ func (x *GetUnreadTotalRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetUnreadTotalRequest.ProtoReflect.Descriptor instead.
 func (*GetUnreadTotalRequest) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_history_proto_rawDescGZIP(), []int{7}
+	return file_kvraft_v1_history_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *GetUnreadTotalRequest) GetUserId() string {
@@ -818,7 +892,7 @@ type GetUnreadTotalResponse struct {
 
 func (x *GetUnreadTotalResponse) Reset() {
 	*x = GetUnreadTotalResponse{}
-	mi := &file_kvraft_v1_history_proto_msgTypes[8]
+	mi := &file_kvraft_v1_history_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -830,7 +904,7 @@ func (x *GetUnreadTotalResponse) String() string {
 func (*GetUnreadTotalResponse) ProtoMessage() {}
 
 func (x *GetUnreadTotalResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_history_proto_msgTypes[8]
+	mi := &file_kvraft_v1_history_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -843,7 +917,7 @@ func (x *GetUnreadTotalResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetUnreadTotalResponse.ProtoReflect.Descriptor instead.
 func (*GetUnreadTotalResponse) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_history_proto_rawDescGZIP(), []int{8}
+	return file_kvraft_v1_history_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *GetUnreadTotalResponse) GetHeader() *ResponseHeader {
@@ -898,7 +972,7 @@ type ListHistoryRequest struct {
 
 func (x *ListHistoryRequest) Reset() {
 	*x = ListHistoryRequest{}
-	mi := &file_kvraft_v1_history_proto_msgTypes[9]
+	mi := &file_kvraft_v1_history_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -910,7 +984,7 @@ func (x *ListHistoryRequest) String() string {
 func (*ListHistoryRequest) ProtoMessage() {}
 
 func (x *ListHistoryRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_history_proto_msgTypes[9]
+	mi := &file_kvraft_v1_history_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -923,7 +997,7 @@ func (x *ListHistoryRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListHistoryRequest.ProtoReflect.Descriptor instead.
 func (*ListHistoryRequest) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_history_proto_rawDescGZIP(), []int{9}
+	return file_kvraft_v1_history_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *ListHistoryRequest) GetUserId() string {
@@ -1036,7 +1110,7 @@ type ListHistoryResponse struct {
 
 func (x *ListHistoryResponse) Reset() {
 	*x = ListHistoryResponse{}
-	mi := &file_kvraft_v1_history_proto_msgTypes[10]
+	mi := &file_kvraft_v1_history_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1048,7 +1122,7 @@ func (x *ListHistoryResponse) String() string {
 func (*ListHistoryResponse) ProtoMessage() {}
 
 func (x *ListHistoryResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_history_proto_msgTypes[10]
+	mi := &file_kvraft_v1_history_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1061,7 +1135,7 @@ func (x *ListHistoryResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListHistoryResponse.ProtoReflect.Descriptor instead.
 func (*ListHistoryResponse) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_history_proto_rawDescGZIP(), []int{10}
+	return file_kvraft_v1_history_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *ListHistoryResponse) GetHeader() *ResponseHeader {
@@ -1120,7 +1194,7 @@ type ListReactionsRequest struct {
 
 func (x *ListReactionsRequest) Reset() {
 	*x = ListReactionsRequest{}
-	mi := &file_kvraft_v1_history_proto_msgTypes[11]
+	mi := &file_kvraft_v1_history_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1132,7 +1206,7 @@ func (x *ListReactionsRequest) String() string {
 func (*ListReactionsRequest) ProtoMessage() {}
 
 func (x *ListReactionsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_history_proto_msgTypes[11]
+	mi := &file_kvraft_v1_history_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1145,7 +1219,7 @@ func (x *ListReactionsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListReactionsRequest.ProtoReflect.Descriptor instead.
 func (*ListReactionsRequest) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_history_proto_rawDescGZIP(), []int{11}
+	return file_kvraft_v1_history_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *ListReactionsRequest) GetUserId() string {
@@ -1248,7 +1322,7 @@ type ListReactionsResponse struct {
 
 func (x *ListReactionsResponse) Reset() {
 	*x = ListReactionsResponse{}
-	mi := &file_kvraft_v1_history_proto_msgTypes[12]
+	mi := &file_kvraft_v1_history_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1260,7 +1334,7 @@ func (x *ListReactionsResponse) String() string {
 func (*ListReactionsResponse) ProtoMessage() {}
 
 func (x *ListReactionsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_history_proto_msgTypes[12]
+	mi := &file_kvraft_v1_history_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1273,7 +1347,7 @@ func (x *ListReactionsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListReactionsResponse.ProtoReflect.Descriptor instead.
 func (*ListReactionsResponse) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_history_proto_rawDescGZIP(), []int{12}
+	return file_kvraft_v1_history_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *ListReactionsResponse) GetHeader() *ResponseHeader {
@@ -1310,7 +1384,7 @@ type Reaction struct {
 
 func (x *Reaction) Reset() {
 	*x = Reaction{}
-	mi := &file_kvraft_v1_history_proto_msgTypes[13]
+	mi := &file_kvraft_v1_history_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1322,7 +1396,7 @@ func (x *Reaction) String() string {
 func (*Reaction) ProtoMessage() {}
 
 func (x *Reaction) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_history_proto_msgTypes[13]
+	mi := &file_kvraft_v1_history_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1335,7 +1409,7 @@ func (x *Reaction) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Reaction.ProtoReflect.Descriptor instead.
 func (*Reaction) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_history_proto_rawDescGZIP(), []int{13}
+	return file_kvraft_v1_history_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *Reaction) GetUserId() string {
@@ -1371,7 +1445,7 @@ type ListConversationSettingsRequest struct {
 
 func (x *ListConversationSettingsRequest) Reset() {
 	*x = ListConversationSettingsRequest{}
-	mi := &file_kvraft_v1_history_proto_msgTypes[14]
+	mi := &file_kvraft_v1_history_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1383,7 +1457,7 @@ func (x *ListConversationSettingsRequest) String() string {
 func (*ListConversationSettingsRequest) ProtoMessage() {}
 
 func (x *ListConversationSettingsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_history_proto_msgTypes[14]
+	mi := &file_kvraft_v1_history_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1396,7 +1470,7 @@ func (x *ListConversationSettingsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListConversationSettingsRequest.ProtoReflect.Descriptor instead.
 func (*ListConversationSettingsRequest) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_history_proto_rawDescGZIP(), []int{14}
+	return file_kvraft_v1_history_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *ListConversationSettingsRequest) GetUserId() string {
@@ -1449,7 +1523,7 @@ type ListConversationSettingsResponse struct {
 
 func (x *ListConversationSettingsResponse) Reset() {
 	*x = ListConversationSettingsResponse{}
-	mi := &file_kvraft_v1_history_proto_msgTypes[15]
+	mi := &file_kvraft_v1_history_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1461,7 +1535,7 @@ func (x *ListConversationSettingsResponse) String() string {
 func (*ListConversationSettingsResponse) ProtoMessage() {}
 
 func (x *ListConversationSettingsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_history_proto_msgTypes[15]
+	mi := &file_kvraft_v1_history_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1474,7 +1548,7 @@ func (x *ListConversationSettingsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListConversationSettingsResponse.ProtoReflect.Descriptor instead.
 func (*ListConversationSettingsResponse) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_history_proto_rawDescGZIP(), []int{15}
+	return file_kvraft_v1_history_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *ListConversationSettingsResponse) GetHeader() *ResponseHeader {
@@ -1531,7 +1605,7 @@ type SynchronizeRequest struct {
 
 func (x *SynchronizeRequest) Reset() {
 	*x = SynchronizeRequest{}
-	mi := &file_kvraft_v1_history_proto_msgTypes[16]
+	mi := &file_kvraft_v1_history_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1543,7 +1617,7 @@ func (x *SynchronizeRequest) String() string {
 func (*SynchronizeRequest) ProtoMessage() {}
 
 func (x *SynchronizeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_history_proto_msgTypes[16]
+	mi := &file_kvraft_v1_history_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1556,7 +1630,7 @@ func (x *SynchronizeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SynchronizeRequest.ProtoReflect.Descriptor instead.
 func (*SynchronizeRequest) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_history_proto_rawDescGZIP(), []int{16}
+	return file_kvraft_v1_history_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *SynchronizeRequest) GetUserId() string {
@@ -1652,7 +1726,7 @@ type SynchronizeResponse struct {
 
 func (x *SynchronizeResponse) Reset() {
 	*x = SynchronizeResponse{}
-	mi := &file_kvraft_v1_history_proto_msgTypes[17]
+	mi := &file_kvraft_v1_history_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1664,7 +1738,7 @@ func (x *SynchronizeResponse) String() string {
 func (*SynchronizeResponse) ProtoMessage() {}
 
 func (x *SynchronizeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_history_proto_msgTypes[17]
+	mi := &file_kvraft_v1_history_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1677,7 +1751,7 @@ func (x *SynchronizeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SynchronizeResponse.ProtoReflect.Descriptor instead.
 func (*SynchronizeResponse) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_history_proto_rawDescGZIP(), []int{17}
+	return file_kvraft_v1_history_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *SynchronizeResponse) GetHeader() *ResponseHeader {
@@ -1791,7 +1865,7 @@ type ConversationChange struct {
 
 func (x *ConversationChange) Reset() {
 	*x = ConversationChange{}
-	mi := &file_kvraft_v1_history_proto_msgTypes[18]
+	mi := &file_kvraft_v1_history_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1803,7 +1877,7 @@ func (x *ConversationChange) String() string {
 func (*ConversationChange) ProtoMessage() {}
 
 func (x *ConversationChange) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_history_proto_msgTypes[18]
+	mi := &file_kvraft_v1_history_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1816,7 +1890,7 @@ func (x *ConversationChange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ConversationChange.ProtoReflect.Descriptor instead.
 func (*ConversationChange) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_history_proto_rawDescGZIP(), []int{18}
+	return file_kvraft_v1_history_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *ConversationChange) GetTarget() isConversationChange_Target {
@@ -1949,7 +2023,7 @@ type GroupSummary struct {
 
 func (x *GroupSummary) Reset() {
 	*x = GroupSummary{}
-	mi := &file_kvraft_v1_history_proto_msgTypes[19]
+	mi := &file_kvraft_v1_history_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1961,7 +2035,7 @@ func (x *GroupSummary) String() string {
 func (*GroupSummary) ProtoMessage() {}
 
 func (x *GroupSummary) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_history_proto_msgTypes[19]
+	mi := &file_kvraft_v1_history_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1974,7 +2048,7 @@ func (x *GroupSummary) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GroupSummary.ProtoReflect.Descriptor instead.
 func (*GroupSummary) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_history_proto_rawDescGZIP(), []int{19}
+	return file_kvraft_v1_history_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *GroupSummary) GetTitle() string {
@@ -2044,7 +2118,7 @@ type ListConversationSettingsResponse_Item struct {
 
 func (x *ListConversationSettingsResponse_Item) Reset() {
 	*x = ListConversationSettingsResponse_Item{}
-	mi := &file_kvraft_v1_history_proto_msgTypes[20]
+	mi := &file_kvraft_v1_history_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2056,7 +2130,7 @@ func (x *ListConversationSettingsResponse_Item) String() string {
 func (*ListConversationSettingsResponse_Item) ProtoMessage() {}
 
 func (x *ListConversationSettingsResponse_Item) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_history_proto_msgTypes[20]
+	mi := &file_kvraft_v1_history_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2069,7 +2143,7 @@ func (x *ListConversationSettingsResponse_Item) ProtoReflect() protoreflect.Mess
 
 // Deprecated: Use ListConversationSettingsResponse_Item.ProtoReflect.Descriptor instead.
 func (*ListConversationSettingsResponse_Item) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_history_proto_rawDescGZIP(), []int{15, 0}
+	return file_kvraft_v1_history_proto_rawDescGZIP(), []int{16, 0}
 }
 
 func (x *ListConversationSettingsResponse_Item) GetConversation() isListConversationSettingsResponse_Item_Conversation {
@@ -2135,7 +2209,7 @@ const file_kvraft_v1_history_proto_rawDesc = "" +
 	"\vaccept_time\x18\x03 \x01(\v2\x1a.google.protobuf.TimestampR\n" +
 	"acceptTime\x12\x18\n" +
 	"\adeleted\x18\x04 \x01(\bR\adeleted\x122\n" +
-	"\treactions\x18\x05 \x01(\v2\x14.kvraft.v1.ReactionsR\treactions\"\xe4\x02\n" +
+	"\treactions\x18\x05 \x01(\v2\x14.kvraft.v1.ReactionsR\treactions\"\xb1\x03\n" +
 	"\fConversation\x12\x19\n" +
 	"\apeer_id\x18\x01 \x01(\tH\x00R\x06peerId\x12\x1b\n" +
 	"\bgroup_id\x18\x02 \x01(\tH\x00R\agroupId\x126\n" +
@@ -2145,8 +2219,13 @@ const file_kvraft_v1_history_proto_rawDesc = "" +
 	"\rread_revision\x18\x05 \x01(\x04R\freadRevision\x12 \n" +
 	"\vunavailable\x18\x06 \x01(\bR\vunavailable\x12;\n" +
 	"\bsettings\x18\a \x01(\v2\x1f.kvraft.v1.ConversationSettingsR\bsettings\x12-\n" +
-	"\x12delivered_revision\x18\b \x01(\x04R\x11deliveredRevisionB\x0e\n" +
-	"\fconversation\"J\n" +
+	"\x12delivered_revision\x18\b \x01(\x04R\x11deliveredRevision\x12K\n" +
+	"\x10dropped_messages\x18\t \x03(\v2\x1a.kvraft.v1.DroppedMessagesB\x04ػ\x18\tR\x0fdroppedMessagesB\x0e\n" +
+	"\fconversation\"v\n" +
+	"\x0fDroppedMessages\x12\x17\n" +
+	"\auser_id\x18\x01 \x01(\tR\x06userId\x12%\n" +
+	"\x0efirst_revision\x18\x02 \x01(\x04R\rfirstRevision\x12#\n" +
+	"\rlast_revision\x18\x03 \x01(\x04R\flastRevision\"J\n" +
 	"\n" +
 	"ReadMarker\x12\x17\n" +
 	"\auser_id\x18\x01 \x01(\tR\x06userId\x12#\n" +
@@ -2331,112 +2410,114 @@ func file_kvraft_v1_history_proto_rawDescGZIP() []byte {
 }
 
 var file_kvraft_v1_history_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_kvraft_v1_history_proto_msgTypes = make([]protoimpl.MessageInfo, 21)
+var file_kvraft_v1_history_proto_msgTypes = make([]protoimpl.MessageInfo, 22)
 var file_kvraft_v1_history_proto_goTypes = []any{
 	(HistoryDirection)(0),                         // 0: kvraft.v1.HistoryDirection
 	(*HistoryEntry)(nil),                          // 1: kvraft.v1.HistoryEntry
 	(*Conversation)(nil),                          // 2: kvraft.v1.Conversation
-	(*ReadMarker)(nil),                            // 3: kvraft.v1.ReadMarker
-	(*ListConversationsRequest)(nil),              // 4: kvraft.v1.ListConversationsRequest
-	(*ListConversationsResponse)(nil),             // 5: kvraft.v1.ListConversationsResponse
-	(*GetConversationRequest)(nil),                // 6: kvraft.v1.GetConversationRequest
-	(*GetConversationResponse)(nil),               // 7: kvraft.v1.GetConversationResponse
-	(*GetUnreadTotalRequest)(nil),                 // 8: kvraft.v1.GetUnreadTotalRequest
-	(*GetUnreadTotalResponse)(nil),                // 9: kvraft.v1.GetUnreadTotalResponse
-	(*ListHistoryRequest)(nil),                    // 10: kvraft.v1.ListHistoryRequest
-	(*ListHistoryResponse)(nil),                   // 11: kvraft.v1.ListHistoryResponse
-	(*ListReactionsRequest)(nil),                  // 12: kvraft.v1.ListReactionsRequest
-	(*ListReactionsResponse)(nil),                 // 13: kvraft.v1.ListReactionsResponse
-	(*Reaction)(nil),                              // 14: kvraft.v1.Reaction
-	(*ListConversationSettingsRequest)(nil),       // 15: kvraft.v1.ListConversationSettingsRequest
-	(*ListConversationSettingsResponse)(nil),      // 16: kvraft.v1.ListConversationSettingsResponse
-	(*SynchronizeRequest)(nil),                    // 17: kvraft.v1.SynchronizeRequest
-	(*SynchronizeResponse)(nil),                   // 18: kvraft.v1.SynchronizeResponse
-	(*ConversationChange)(nil),                    // 19: kvraft.v1.ConversationChange
-	(*GroupSummary)(nil),                          // 20: kvraft.v1.GroupSummary
-	(*ListConversationSettingsResponse_Item)(nil), // 21: kvraft.v1.ListConversationSettingsResponse.Item
-	(*Message)(nil),                               // 22: kvraft.v1.Message
-	(*timestamppb.Timestamp)(nil),                 // 23: google.protobuf.Timestamp
-	(*Reactions)(nil),                             // 24: kvraft.v1.Reactions
-	(*ConversationSettings)(nil),                  // 25: kvraft.v1.ConversationSettings
-	(Consistency)(0),                              // 26: kvraft.v1.Consistency
-	(*ResponseHeader)(nil),                        // 27: kvraft.v1.ResponseHeader
-	(*durationpb.Duration)(nil),                   // 28: google.protobuf.Duration
-	(*MarkReadRequest)(nil),                       // 29: kvraft.v1.MarkReadRequest
-	(*SetReactionRequest)(nil),                    // 30: kvraft.v1.SetReactionRequest
-	(*ClearConversationRequest)(nil),              // 31: kvraft.v1.ClearConversationRequest
-	(*ImportHistoryRequest)(nil),                  // 32: kvraft.v1.ImportHistoryRequest
-	(*UpdateConversationSettingsRequest)(nil),     // 33: kvraft.v1.UpdateConversationSettingsRequest
-	(*MarkReadResponse)(nil),                      // 34: kvraft.v1.MarkReadResponse
-	(*SetReactionResponse)(nil),                   // 35: kvraft.v1.SetReactionResponse
-	(*ClearConversationResponse)(nil),             // 36: kvraft.v1.ClearConversationResponse
-	(*ImportHistoryResponse)(nil),                 // 37: kvraft.v1.ImportHistoryResponse
-	(*UpdateConversationSettingsResponse)(nil),    // 38: kvraft.v1.UpdateConversationSettingsResponse
+	(*DroppedMessages)(nil),                       // 3: kvraft.v1.DroppedMessages
+	(*ReadMarker)(nil),                            // 4: kvraft.v1.ReadMarker
+	(*ListConversationsRequest)(nil),              // 5: kvraft.v1.ListConversationsRequest
+	(*ListConversationsResponse)(nil),             // 6: kvraft.v1.ListConversationsResponse
+	(*GetConversationRequest)(nil),                // 7: kvraft.v1.GetConversationRequest
+	(*GetConversationResponse)(nil),               // 8: kvraft.v1.GetConversationResponse
+	(*GetUnreadTotalRequest)(nil),                 // 9: kvraft.v1.GetUnreadTotalRequest
+	(*GetUnreadTotalResponse)(nil),                // 10: kvraft.v1.GetUnreadTotalResponse
+	(*ListHistoryRequest)(nil),                    // 11: kvraft.v1.ListHistoryRequest
+	(*ListHistoryResponse)(nil),                   // 12: kvraft.v1.ListHistoryResponse
+	(*ListReactionsRequest)(nil),                  // 13: kvraft.v1.ListReactionsRequest
+	(*ListReactionsResponse)(nil),                 // 14: kvraft.v1.ListReactionsResponse
+	(*Reaction)(nil),                              // 15: kvraft.v1.Reaction
+	(*ListConversationSettingsRequest)(nil),       // 16: kvraft.v1.ListConversationSettingsRequest
+	(*ListConversationSettingsResponse)(nil),      // 17: kvraft.v1.ListConversationSettingsResponse
+	(*SynchronizeRequest)(nil),                    // 18: kvraft.v1.SynchronizeRequest
+	(*SynchronizeResponse)(nil),                   // 19: kvraft.v1.SynchronizeResponse
+	(*ConversationChange)(nil),                    // 20: kvraft.v1.ConversationChange
+	(*GroupSummary)(nil),                          // 21: kvraft.v1.GroupSummary
+	(*ListConversationSettingsResponse_Item)(nil), // 22: kvraft.v1.ListConversationSettingsResponse.Item
+	(*Message)(nil),                               // 23: kvraft.v1.Message
+	(*timestamppb.Timestamp)(nil),                 // 24: google.protobuf.Timestamp
+	(*Reactions)(nil),                             // 25: kvraft.v1.Reactions
+	(*ConversationSettings)(nil),                  // 26: kvraft.v1.ConversationSettings
+	(Consistency)(0),                              // 27: kvraft.v1.Consistency
+	(*ResponseHeader)(nil),                        // 28: kvraft.v1.ResponseHeader
+	(*durationpb.Duration)(nil),                   // 29: google.protobuf.Duration
+	(*MarkReadRequest)(nil),                       // 30: kvraft.v1.MarkReadRequest
+	(*SetReactionRequest)(nil),                    // 31: kvraft.v1.SetReactionRequest
+	(*ClearConversationRequest)(nil),              // 32: kvraft.v1.ClearConversationRequest
+	(*ImportHistoryRequest)(nil),                  // 33: kvraft.v1.ImportHistoryRequest
+	(*UpdateConversationSettingsRequest)(nil),     // 34: kvraft.v1.UpdateConversationSettingsRequest
+	(*MarkReadResponse)(nil),                      // 35: kvraft.v1.MarkReadResponse
+	(*SetReactionResponse)(nil),                   // 36: kvraft.v1.SetReactionResponse
+	(*ClearConversationResponse)(nil),             // 37: kvraft.v1.ClearConversationResponse
+	(*ImportHistoryResponse)(nil),                 // 38: kvraft.v1.ImportHistoryResponse
+	(*UpdateConversationSettingsResponse)(nil),    // 39: kvraft.v1.UpdateConversationSettingsResponse
 }
 var file_kvraft_v1_history_proto_depIdxs = []int32{
-	22, // 0: kvraft.v1.HistoryEntry.message:type_name -> kvraft.v1.Message
-	23, // 1: kvraft.v1.HistoryEntry.accept_time:type_name -> google.protobuf.Timestamp
-	24, // 2: kvraft.v1.HistoryEntry.reactions:type_name -> kvraft.v1.Reactions
+	23, // 0: kvraft.v1.HistoryEntry.message:type_name -> kvraft.v1.Message
+	24, // 1: kvraft.v1.HistoryEntry.accept_time:type_name -> google.protobuf.Timestamp
+	25, // 2: kvraft.v1.HistoryEntry.reactions:type_name -> kvraft.v1.Reactions
 	1,  // 3: kvraft.v1.Conversation.last_entry:type_name -> kvraft.v1.HistoryEntry
-	25, // 4: kvraft.v1.Conversation.settings:type_name -> kvraft.v1.ConversationSettings
-	26, // 5: kvraft.v1.ListConversationsRequest.consistency:type_name -> kvraft.v1.Consistency
-	27, // 6: kvraft.v1.ListConversationsResponse.header:type_name -> kvraft.v1.ResponseHeader
-	2,  // 7: kvraft.v1.ListConversationsResponse.conversations:type_name -> kvraft.v1.Conversation
-	26, // 8: kvraft.v1.GetConversationRequest.consistency:type_name -> kvraft.v1.Consistency
-	27, // 9: kvraft.v1.GetConversationResponse.header:type_name -> kvraft.v1.ResponseHeader
-	2,  // 10: kvraft.v1.GetConversationResponse.conversation:type_name -> kvraft.v1.Conversation
-	3,  // 11: kvraft.v1.GetConversationResponse.read_markers:type_name -> kvraft.v1.ReadMarker
-	26, // 12: kvraft.v1.GetUnreadTotalRequest.consistency:type_name -> kvraft.v1.Consistency
-	27, // 13: kvraft.v1.GetUnreadTotalResponse.header:type_name -> kvraft.v1.ResponseHeader
-	0,  // 14: kvraft.v1.ListHistoryRequest.direction:type_name -> kvraft.v1.HistoryDirection
-	26, // 15: kvraft.v1.ListHistoryRequest.consistency:type_name -> kvraft.v1.Consistency
-	27, // 16: kvraft.v1.ListHistoryResponse.header:type_name -> kvraft.v1.ResponseHeader
-	1,  // 17: kvraft.v1.ListHistoryResponse.entries:type_name -> kvraft.v1.HistoryEntry
-	26, // 18: kvraft.v1.ListReactionsRequest.consistency:type_name -> kvraft.v1.Consistency
-	27, // 19: kvraft.v1.ListReactionsResponse.header:type_name -> kvraft.v1.ResponseHeader
-	14, // 20: kvraft.v1.ListReactionsResponse.reactions:type_name -> kvraft.v1.Reaction
-	26, // 21: kvraft.v1.ListConversationSettingsRequest.consistency:type_name -> kvraft.v1.Consistency
-	27, // 22: kvraft.v1.ListConversationSettingsResponse.header:type_name -> kvraft.v1.ResponseHeader
-	21, // 23: kvraft.v1.ListConversationSettingsResponse.conversations:type_name -> kvraft.v1.ListConversationSettingsResponse.Item
-	27, // 24: kvraft.v1.SynchronizeResponse.header:type_name -> kvraft.v1.ResponseHeader
-	19, // 25: kvraft.v1.SynchronizeResponse.changes:type_name -> kvraft.v1.ConversationChange
-	2,  // 26: kvraft.v1.ConversationChange.conversation:type_name -> kvraft.v1.Conversation
-	25, // 27: kvraft.v1.ConversationChange.settings:type_name -> kvraft.v1.ConversationSettings
-	20, // 28: kvraft.v1.ConversationChange.group:type_name -> kvraft.v1.GroupSummary
-	1,  // 29: kvraft.v1.ConversationChange.entries:type_name -> kvraft.v1.HistoryEntry
-	1,  // 30: kvraft.v1.ConversationChange.updated_entries:type_name -> kvraft.v1.HistoryEntry
-	3,  // 31: kvraft.v1.ConversationChange.read_markers:type_name -> kvraft.v1.ReadMarker
-	28, // 32: kvraft.v1.GroupSummary.disappear_after:type_name -> google.protobuf.Duration
-	25, // 33: kvraft.v1.ListConversationSettingsResponse.Item.settings:type_name -> kvraft.v1.ConversationSettings
-	4,  // 34: kvraft.v1.HistoryService.ListConversations:input_type -> kvraft.v1.ListConversationsRequest
-	6,  // 35: kvraft.v1.HistoryService.GetConversation:input_type -> kvraft.v1.GetConversationRequest
-	8,  // 36: kvraft.v1.HistoryService.GetUnreadTotal:input_type -> kvraft.v1.GetUnreadTotalRequest
-	10, // 37: kvraft.v1.HistoryService.ListHistory:input_type -> kvraft.v1.ListHistoryRequest
-	29, // 38: kvraft.v1.HistoryService.MarkRead:input_type -> kvraft.v1.MarkReadRequest
-	30, // 39: kvraft.v1.HistoryService.SetReaction:input_type -> kvraft.v1.SetReactionRequest
-	12, // 40: kvraft.v1.HistoryService.ListReactions:input_type -> kvraft.v1.ListReactionsRequest
-	31, // 41: kvraft.v1.HistoryService.ClearConversation:input_type -> kvraft.v1.ClearConversationRequest
-	32, // 42: kvraft.v1.HistoryService.ImportHistory:input_type -> kvraft.v1.ImportHistoryRequest
-	33, // 43: kvraft.v1.HistoryService.UpdateConversationSettings:input_type -> kvraft.v1.UpdateConversationSettingsRequest
-	15, // 44: kvraft.v1.HistoryService.ListConversationSettings:input_type -> kvraft.v1.ListConversationSettingsRequest
-	17, // 45: kvraft.v1.HistoryService.Synchronize:input_type -> kvraft.v1.SynchronizeRequest
-	5,  // 46: kvraft.v1.HistoryService.ListConversations:output_type -> kvraft.v1.ListConversationsResponse
-	7,  // 47: kvraft.v1.HistoryService.GetConversation:output_type -> kvraft.v1.GetConversationResponse
-	9,  // 48: kvraft.v1.HistoryService.GetUnreadTotal:output_type -> kvraft.v1.GetUnreadTotalResponse
-	11, // 49: kvraft.v1.HistoryService.ListHistory:output_type -> kvraft.v1.ListHistoryResponse
-	34, // 50: kvraft.v1.HistoryService.MarkRead:output_type -> kvraft.v1.MarkReadResponse
-	35, // 51: kvraft.v1.HistoryService.SetReaction:output_type -> kvraft.v1.SetReactionResponse
-	13, // 52: kvraft.v1.HistoryService.ListReactions:output_type -> kvraft.v1.ListReactionsResponse
-	36, // 53: kvraft.v1.HistoryService.ClearConversation:output_type -> kvraft.v1.ClearConversationResponse
-	37, // 54: kvraft.v1.HistoryService.ImportHistory:output_type -> kvraft.v1.ImportHistoryResponse
-	38, // 55: kvraft.v1.HistoryService.UpdateConversationSettings:output_type -> kvraft.v1.UpdateConversationSettingsResponse
-	16, // 56: kvraft.v1.HistoryService.ListConversationSettings:output_type -> kvraft.v1.ListConversationSettingsResponse
-	18, // 57: kvraft.v1.HistoryService.Synchronize:output_type -> kvraft.v1.SynchronizeResponse
-	46, // [46:58] is the sub-list for method output_type
-	34, // [34:46] is the sub-list for method input_type
-	34, // [34:34] is the sub-list for extension type_name
-	34, // [34:34] is the sub-list for extension extendee
-	0,  // [0:34] is the sub-list for field type_name
+	26, // 4: kvraft.v1.Conversation.settings:type_name -> kvraft.v1.ConversationSettings
+	3,  // 5: kvraft.v1.Conversation.dropped_messages:type_name -> kvraft.v1.DroppedMessages
+	27, // 6: kvraft.v1.ListConversationsRequest.consistency:type_name -> kvraft.v1.Consistency
+	28, // 7: kvraft.v1.ListConversationsResponse.header:type_name -> kvraft.v1.ResponseHeader
+	2,  // 8: kvraft.v1.ListConversationsResponse.conversations:type_name -> kvraft.v1.Conversation
+	27, // 9: kvraft.v1.GetConversationRequest.consistency:type_name -> kvraft.v1.Consistency
+	28, // 10: kvraft.v1.GetConversationResponse.header:type_name -> kvraft.v1.ResponseHeader
+	2,  // 11: kvraft.v1.GetConversationResponse.conversation:type_name -> kvraft.v1.Conversation
+	4,  // 12: kvraft.v1.GetConversationResponse.read_markers:type_name -> kvraft.v1.ReadMarker
+	27, // 13: kvraft.v1.GetUnreadTotalRequest.consistency:type_name -> kvraft.v1.Consistency
+	28, // 14: kvraft.v1.GetUnreadTotalResponse.header:type_name -> kvraft.v1.ResponseHeader
+	0,  // 15: kvraft.v1.ListHistoryRequest.direction:type_name -> kvraft.v1.HistoryDirection
+	27, // 16: kvraft.v1.ListHistoryRequest.consistency:type_name -> kvraft.v1.Consistency
+	28, // 17: kvraft.v1.ListHistoryResponse.header:type_name -> kvraft.v1.ResponseHeader
+	1,  // 18: kvraft.v1.ListHistoryResponse.entries:type_name -> kvraft.v1.HistoryEntry
+	27, // 19: kvraft.v1.ListReactionsRequest.consistency:type_name -> kvraft.v1.Consistency
+	28, // 20: kvraft.v1.ListReactionsResponse.header:type_name -> kvraft.v1.ResponseHeader
+	15, // 21: kvraft.v1.ListReactionsResponse.reactions:type_name -> kvraft.v1.Reaction
+	27, // 22: kvraft.v1.ListConversationSettingsRequest.consistency:type_name -> kvraft.v1.Consistency
+	28, // 23: kvraft.v1.ListConversationSettingsResponse.header:type_name -> kvraft.v1.ResponseHeader
+	22, // 24: kvraft.v1.ListConversationSettingsResponse.conversations:type_name -> kvraft.v1.ListConversationSettingsResponse.Item
+	28, // 25: kvraft.v1.SynchronizeResponse.header:type_name -> kvraft.v1.ResponseHeader
+	20, // 26: kvraft.v1.SynchronizeResponse.changes:type_name -> kvraft.v1.ConversationChange
+	2,  // 27: kvraft.v1.ConversationChange.conversation:type_name -> kvraft.v1.Conversation
+	26, // 28: kvraft.v1.ConversationChange.settings:type_name -> kvraft.v1.ConversationSettings
+	21, // 29: kvraft.v1.ConversationChange.group:type_name -> kvraft.v1.GroupSummary
+	1,  // 30: kvraft.v1.ConversationChange.entries:type_name -> kvraft.v1.HistoryEntry
+	1,  // 31: kvraft.v1.ConversationChange.updated_entries:type_name -> kvraft.v1.HistoryEntry
+	4,  // 32: kvraft.v1.ConversationChange.read_markers:type_name -> kvraft.v1.ReadMarker
+	29, // 33: kvraft.v1.GroupSummary.disappear_after:type_name -> google.protobuf.Duration
+	26, // 34: kvraft.v1.ListConversationSettingsResponse.Item.settings:type_name -> kvraft.v1.ConversationSettings
+	5,  // 35: kvraft.v1.HistoryService.ListConversations:input_type -> kvraft.v1.ListConversationsRequest
+	7,  // 36: kvraft.v1.HistoryService.GetConversation:input_type -> kvraft.v1.GetConversationRequest
+	9,  // 37: kvraft.v1.HistoryService.GetUnreadTotal:input_type -> kvraft.v1.GetUnreadTotalRequest
+	11, // 38: kvraft.v1.HistoryService.ListHistory:input_type -> kvraft.v1.ListHistoryRequest
+	30, // 39: kvraft.v1.HistoryService.MarkRead:input_type -> kvraft.v1.MarkReadRequest
+	31, // 40: kvraft.v1.HistoryService.SetReaction:input_type -> kvraft.v1.SetReactionRequest
+	13, // 41: kvraft.v1.HistoryService.ListReactions:input_type -> kvraft.v1.ListReactionsRequest
+	32, // 42: kvraft.v1.HistoryService.ClearConversation:input_type -> kvraft.v1.ClearConversationRequest
+	33, // 43: kvraft.v1.HistoryService.ImportHistory:input_type -> kvraft.v1.ImportHistoryRequest
+	34, // 44: kvraft.v1.HistoryService.UpdateConversationSettings:input_type -> kvraft.v1.UpdateConversationSettingsRequest
+	16, // 45: kvraft.v1.HistoryService.ListConversationSettings:input_type -> kvraft.v1.ListConversationSettingsRequest
+	18, // 46: kvraft.v1.HistoryService.Synchronize:input_type -> kvraft.v1.SynchronizeRequest
+	6,  // 47: kvraft.v1.HistoryService.ListConversations:output_type -> kvraft.v1.ListConversationsResponse
+	8,  // 48: kvraft.v1.HistoryService.GetConversation:output_type -> kvraft.v1.GetConversationResponse
+	10, // 49: kvraft.v1.HistoryService.GetUnreadTotal:output_type -> kvraft.v1.GetUnreadTotalResponse
+	12, // 50: kvraft.v1.HistoryService.ListHistory:output_type -> kvraft.v1.ListHistoryResponse
+	35, // 51: kvraft.v1.HistoryService.MarkRead:output_type -> kvraft.v1.MarkReadResponse
+	36, // 52: kvraft.v1.HistoryService.SetReaction:output_type -> kvraft.v1.SetReactionResponse
+	14, // 53: kvraft.v1.HistoryService.ListReactions:output_type -> kvraft.v1.ListReactionsResponse
+	37, // 54: kvraft.v1.HistoryService.ClearConversation:output_type -> kvraft.v1.ClearConversationResponse
+	38, // 55: kvraft.v1.HistoryService.ImportHistory:output_type -> kvraft.v1.ImportHistoryResponse
+	39, // 56: kvraft.v1.HistoryService.UpdateConversationSettings:output_type -> kvraft.v1.UpdateConversationSettingsResponse
+	17, // 57: kvraft.v1.HistoryService.ListConversationSettings:output_type -> kvraft.v1.ListConversationSettingsResponse
+	19, // 58: kvraft.v1.HistoryService.Synchronize:output_type -> kvraft.v1.SynchronizeResponse
+	47, // [47:59] is the sub-list for method output_type
+	35, // [35:47] is the sub-list for method input_type
+	35, // [35:35] is the sub-list for extension type_name
+	35, // [35:35] is the sub-list for extension extendee
+	0,  // [0:35] is the sub-list for field type_name
 }
 
 func init() { file_kvraft_v1_history_proto_init() }
@@ -2451,23 +2532,23 @@ func file_kvraft_v1_history_proto_init() {
 		(*Conversation_PeerId)(nil),
 		(*Conversation_GroupId)(nil),
 	}
-	file_kvraft_v1_history_proto_msgTypes[5].OneofWrappers = []any{
+	file_kvraft_v1_history_proto_msgTypes[6].OneofWrappers = []any{
 		(*GetConversationRequest_PeerId)(nil),
 		(*GetConversationRequest_GroupId)(nil),
 	}
-	file_kvraft_v1_history_proto_msgTypes[9].OneofWrappers = []any{
+	file_kvraft_v1_history_proto_msgTypes[10].OneofWrappers = []any{
 		(*ListHistoryRequest_PeerId)(nil),
 		(*ListHistoryRequest_GroupId)(nil),
 	}
-	file_kvraft_v1_history_proto_msgTypes[11].OneofWrappers = []any{
+	file_kvraft_v1_history_proto_msgTypes[12].OneofWrappers = []any{
 		(*ListReactionsRequest_PeerId)(nil),
 		(*ListReactionsRequest_GroupId)(nil),
 	}
-	file_kvraft_v1_history_proto_msgTypes[18].OneofWrappers = []any{
+	file_kvraft_v1_history_proto_msgTypes[19].OneofWrappers = []any{
 		(*ConversationChange_PeerId)(nil),
 		(*ConversationChange_GroupId)(nil),
 	}
-	file_kvraft_v1_history_proto_msgTypes[20].OneofWrappers = []any{
+	file_kvraft_v1_history_proto_msgTypes[21].OneofWrappers = []any{
 		(*ListConversationSettingsResponse_Item_PeerId)(nil),
 		(*ListConversationSettingsResponse_Item_GroupId)(nil),
 	}
@@ -2477,7 +2558,7 @@ func file_kvraft_v1_history_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_kvraft_v1_history_proto_rawDesc), len(file_kvraft_v1_history_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   21,
+			NumMessages:   22,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

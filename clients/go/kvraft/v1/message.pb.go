@@ -9270,7 +9270,9 @@ type MessageEvent_Membership struct {
 	// With ROLE_CHANGED, the new role.
 	Role MessageEvent_Membership_GroupRole `protobuf:"varint,3,opt,name=role,proto3,enum=kvraft.v1.MessageEvent_Membership_GroupRole" json:"role,omitempty"`
 	// With LEFT, the member who became owner because the last owner was erased.
-	NewOwnerId    string `protobuf:"bytes,4,opt,name=new_owner_id,json=newOwnerId,proto3" json:"new_owner_id,omitempty"`
+	NewOwnerId string `protobuf:"bytes,4,opt,name=new_owner_id,json=newOwnerId,proto3" json:"new_owner_id,omitempty"`
+	// With LEFT and REMOVED, the group's title, which a former member cannot read otherwise.
+	Title         string `protobuf:"bytes,5,opt,name=title,proto3" json:"title,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -9329,6 +9331,13 @@ func (x *MessageEvent_Membership) GetRole() MessageEvent_Membership_GroupRole {
 func (x *MessageEvent_Membership) GetNewOwnerId() string {
 	if x != nil {
 		return x.NewOwnerId
+	}
+	return ""
+}
+
+func (x *MessageEvent_Membership) GetTitle() string {
+	if x != nil {
+		return x.Title
 	}
 	return ""
 }
@@ -10427,7 +10436,7 @@ const file_kvraft_v1_message_proto_rawDesc = "" +
 	"\x06system\x18\x13 \x01(\bR\x06system\x12F\n" +
 	"\x11last_receipt_time\x18\x14 \x01(\v2\x1a.google.protobuf.TimestampR\x0flastReceiptTime\x12?\n" +
 	"\roriginal_time\x18\x15 \x01(\v2\x1a.google.protobuf.TimestampR\foriginalTimeB\r\n" +
-	"\vdestination\"\xc4\x0e\n" +
+	"\vdestination\"\xe0\x0e\n" +
 	"\fMessageEvent\x128\n" +
 	"\x06edited\x18\x01 \x01(\v2\x1e.kvraft.v1.MessageEvent.TargetH\x00R\x06edited\x12:\n" +
 	"\adeleted\x18\x02 \x01(\v2\x1e.kvraft.v1.MessageEvent.TargetH\x00R\adeleted\x122\n" +
@@ -10475,14 +10484,15 @@ const file_kvraft_v1_message_proto_rawDesc = "" +
 	"\x04Read\x12)\n" +
 	"\x10through_revision\x18\x01 \x01(\x04R\x0fthroughRevision\x1a6\n" +
 	"\tDelivered\x12)\n" +
-	"\x10through_revision\x18\x01 \x01(\x04R\x0fthroughRevision\x1a\xb3\x02\n" +
+	"\x10through_revision\x18\x01 \x01(\x04R\x0fthroughRevision\x1a\xcf\x02\n" +
 	"\n" +
 	"Membership\x123\n" +
 	"\x06change\x18\x01 \x01(\x0e2\x1b.kvraft.v1.MembershipChangeR\x06change\x12 \n" +
 	"\buser_ids\x18\x02 \x03(\tB\x05\xe0\xbb\x18\xe8\aR\auserIds\x12@\n" +
 	"\x04role\x18\x03 \x01(\x0e2,.kvraft.v1.MessageEvent.Membership.GroupRoleR\x04role\x12 \n" +
 	"\fnew_owner_id\x18\x04 \x01(\tR\n" +
-	"newOwnerId\"j\n" +
+	"newOwnerId\x12\x1a\n" +
+	"\x05title\x18\x05 \x01(\tB\x04ػ\x18\tR\x05title\"j\n" +
 	"\tGroupRole\x12\x1a\n" +
 	"\x16GROUP_ROLE_UNSPECIFIED\x10\x00\x12\x15\n" +
 	"\x11GROUP_ROLE_MEMBER\x10\x01\x12\x14\n" +

@@ -4,6 +4,7 @@ devices, sessions, presence   devices and their connections
 idle_devices                  which device a new one replaces
 gateway_leases                the leases of gateways, which hold sessions
 contacts, blocks              contact and block lists
+dropped_messages              the messages that blocks have dropped
 account_events                tells devices of changed contacts, blocks and settings
 prekeys, settings             keys for end-to-end encryption; user settings
 directory                     versions of device directories, and events for changed keys

@@ -10,11 +10,11 @@ from collections.abc import Iterator
 
 from kvraft.api.limits import BLOCKED_MAX
 from kvraft.api.reasons import Reason
-from kvraft.internal.v1.cell_pb2 import QueueRemovalRow
+from kvraft.internal.v1.cell_pb2 import BlockRow, QueueRemovalRow
 from kvraft.machine import features
 from kvraft.machine.plain import Outgoing
 from kvraft.machine.results import Failed
-from kvraft.machine.users.accounts import account_events
+from kvraft.machine.users.accounts import account_events, dropped_messages
 from kvraft.machine.users.core import keys, policy
 from kvraft.machine.users.core.registry import Steps, command
 from kvraft.machine.users.core.rows import find_user, put_user
@@ -59,7 +59,9 @@ def scan(state: StateReader, user_id: str, after: str = "") -> Iterator[contact_
     if after:
         start = keys.blocked_key(user_id, after) + b"\x00"
     for _, row in state.scan(start, end):
-        yield contact_pb2.BlockedUser.FromString(row)
+        blocked = contact_pb2.BlockedUser.FromString(row)
+        blocked.DiscardUnknownFields()  # `BlockRow.dropped`
+        yield blocked
 
 
 @command("block_user")
@@ -78,13 +80,13 @@ def block(space: UserSpace, request: contact_pb2.BlockUserRequest) -> Steps:
     if previous is None:
         if user.blocked >= BLOCKED_MAX:
             return Failed(Reason.TOO_MANY_BLOCKED)
-        blocked = contact_pb2.BlockedUser(user_id=request.blocked_id, scope=wanted)
+        blocked = BlockRow(user_id=request.blocked_id, scope=wanted)
         blocked.block_time.FromMilliseconds(space.clock_ms)
         user.blocked += 1
         space.touched.visibility[request.user_id] = None
         put_user(space, request.user_id, user, user_row)
     else:
-        blocked = contact_pb2.BlockedUser.FromString(previous)
+        blocked = BlockRow.FromString(previous)
         if blocked.scope == wanted:
             return contact_pb2.BlockUserResponse()
         _note_scope(space, request, blocked.scope)
@@ -132,7 +134,9 @@ def unblock(
     space.touched.visibility[request.user_id] = None
     put_user(space, request.user_id, user, user_row)
     space.delete(row_key, previous)
-    _note_scope(space, request, contact_pb2.BlockedUser.FromString(previous).scope)
+    ended = BlockRow.FromString(previous)
+    _note_scope(space, request, ended.scope)
+    dropped_messages.report(space, request.user_id, ended)
     account_events.notify(space, request.user_id)
     return contact_pb2.UnblockUserResponse(unblocked=True)
 

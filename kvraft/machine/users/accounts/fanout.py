@@ -11,7 +11,7 @@ from collections.abc import Generator, Iterable, Iterator, Sequence
 from kvraft.internal.v1 import cell_pb2
 from kvraft.machine import features
 from kvraft.machine.plain import DEFAULT_TIMES, Outgoing, Posted, Recipient, Times
-from kvraft.machine.users.accounts import blocks
+from kvraft.machine.users.accounts import blocks, dropped_messages
 from kvraft.machine.users.core import effects, keys, policy
 from kvraft.machine.users.core.effects import Effect
 from kvraft.machine.users.core.rows import (
@@ -197,8 +197,10 @@ def _record_blocked(
     space: UserSpace, user_id: str, message: Outgoing | Message, accepted: tuple[int, int]
 ) -> None:
     outcomes.add(space, devices_of(space.state, user_id), message, accepted, outcomes.BLOCKED)
-    if message.group_id:  # it may have displaced older messages
-        recent.forget(space, user_id, message.group_id)
+    if message.group_id:
+        recent.forget(space, user_id, message.group_id)  # it may have displaced older messages
+    if message.group_id and message.content_type not in (CONTENT_TYPE_EVENT, CONTENT_TYPE_RECEIPT):
+        dropped_messages.record(space, user_id, message.sender_id, message.group_id, accepted[0])
 
 
 def _record_late(space: UserSpace, user_ids: list[str], effect: Effect) -> None:

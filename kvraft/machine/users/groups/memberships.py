@@ -300,6 +300,12 @@ def announce(
     event = fanout.new_event(space, actor_id, "", "", group.group_id)
     if isinstance(change, Change):
         event.event.membership.CopyFrom(change)
+        is_departure = change.change in (
+            message_pb2.MEMBERSHIP_CHANGE_LEFT,
+            message_pb2.MEMBERSHIP_CHANGE_REMOVED,
+        )
+        if is_departure and space.level >= features.DEPARTURE_TITLES:
+            event.event.membership.title = group.title
     else:
         event.event.group_update.CopyFrom(change)
     effect = Effect(space, "enqueue", Order(), outgoing(event))

@@ -20,6 +20,7 @@ from kvraft.machine.users.history import (
 )
 from kvraft.machine.users.history.history_rows import (
     DELIVERED,
+    DROPPED,
     MARKER,
     SILENT,
     SPAN,
@@ -172,7 +173,7 @@ class Conversation:
         if last is None and self.log.vanished:
             last = self.last_entry(0, self.view.last_revision)
         peer_id, group_id = conversation_rows.ids_of(self.place.name)
-        return history_pb2.Conversation(
+        summary = history_pb2.Conversation(
             peer_id=peer_id or None,
             group_id=group_id or None,
             last_entry=None if last is None else reactions.add_to(to_proto(self._as_seen(last))),
@@ -183,6 +184,8 @@ class Conversation:
                 self.state, keys.owner_of_row(self.place.owner), peer_id, group_id
             ),
         )
+        summary.MergeFromString(self.state.get(self.place.prefix(DROPPED)) or b"")
+        return summary
 
 
 def find(state: StateReader, place: Place) -> Conversation | None:

@@ -16,6 +16,7 @@ from kvraft.machine.users.history import entries, entry_blocks, gaps, history_ro
 from kvraft.machine.users.history.history_rows import (
     DELIVERED,
     DISAPPEARING,
+    DROPPED,
     ENTRY,
     GAP,
     GROUP,
@@ -165,7 +166,7 @@ class HistoryCheck:
         elif tag == DELIVERED:
             if len(row) != 8 or row_key != place.prefix(DELIVERED):
                 self._found(UNREADABLE_ROW, place, "has an invalid delivery marker")
-        elif tag not in (MARKER, MEMBERSHIPS, MISSED, RECENT):
+        elif tag not in (DROPPED, MARKER, MEMBERSHIPS, MISSED, RECENT):
             self._found(UNREADABLE_ROW, place, f"row {row_key.hex()} has an unknown kind")
 
     def _entries(self, place: Place, key_revision: int, found: list[history_rows.Entry]) -> None:

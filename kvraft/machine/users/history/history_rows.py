@@ -7,6 +7,7 @@ one `Thread` row is both its log and its view. A group has one log, and each mem
     04 <S> 01 <user> 00 a <revision> <name>     the user's conversations by their last entry
     04 <S> 01 <user> 00 t <name>                a `Thread`; the name is u <peer> or g <group>
     04 <S> 01 <user> 00 h <name> 00             its rows, followed by
+                                    b               a `Conversation` with a view's `dropped_messages`
                                     d <time> <revision>     an entry that disappears
                                     e <revision>    an entry of the log, or a block that ends with it
                                     g <number>      a run of entries that have disappeared (`gaps`)
@@ -41,7 +42,7 @@ DIRECT, GROUP = b"u", b"g"
 ACTIVITY, THREAD, ROWS, UNREAD = b"a", b"t", b"h", b"u"
 USAGE, RANKS = b"ub", b"ur"
 ENTRY, MARKER, SPAN, SILENT = b"e", b"r", b"s", b"x"
-DISAPPEARING, GAP, RECENT, DELIVERED = b"d", b"g", b"n", b"y"
+DROPPED, DISAPPEARING, GAP, RECENT, DELIVERED = b"b", b"d", b"g", b"n", b"y"
 MEMBERSHIPS, MISSED, VERSIONS, VERSION = b"m", b"o", b"v", b"w"
 
 BLOCK_BYTES = _BLOCK_BYTES = 1024

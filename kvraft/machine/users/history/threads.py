@@ -8,6 +8,7 @@ from kvraft.machine.users.core.space import UserSpace
 from kvraft.machine.users.history import gaps, journal, packing, sizes
 from kvraft.machine.users.history.history_rows import (
     DELIVERED,
+    DROPPED,
     MARKER,
     MEMBERSHIPS,
     RECENT,
@@ -71,7 +72,7 @@ def store_or_delete(space: UserSpace, place: Place, thread: Thread, due_ms: int,
         space.delete(place.activity(thread.listed_revision()), keys.NO_ROW)
         journal.add(space, place.owner, place.name, journal.RESET)
         push_feed.note_removal(space, keys.owner_of_row(place.owner), place.name)
-    for tag in (MARKER, MEMBERSHIPS, RECENT, DELIVERED):
+    for tag in (MARKER, MEMBERSHIPS, RECENT, DELIVERED, DROPPED):
         for row_key, row in list(space.state.scan(*place.all(tag))):
             space.delete(row_key, row)
     packing.cancel(space, place, thread)

@@ -18,7 +18,7 @@ from kvraft.machine.caller import END_USER
 from kvraft.machine.plain import DEFAULT_TIMES, KEPT_COPY, Order, Outgoing, Recipient, Times, outgoing
 from kvraft.machine.results import Failed
 from kvraft.machine.send_result import SendResult, accepted
-from kvraft.machine.users.accounts import fanout
+from kvraft.machine.users.accounts import dropped_messages, fanout
 from kvraft.machine.users.changes import recording
 from kvraft.machine.users.core import (
     calendar_time,
@@ -288,6 +288,8 @@ def _blocked(space: UserSpace, message: Outgoing, to: Recipient, full: list[Open
     whose response always lists them."""
     devices = [(to.user_id, each) for each in to.device_ids]
     outcomes.add_blocked_direct(space, devices, message)
+    if not message.silent:
+        dropped_messages.record(space, to.user_id, message.sender_id, "", space.revision)
     result = accepted(_BLOCKED, space.revision, space.clock_ms, 0)
     for queue in full if message.silent else ():
         result.add_device(queue.device_id, None)
