@@ -9,7 +9,6 @@ import { Engine } from "./engine.js";
 import { ChatError } from "./errors.js";
 import { closedError, errorRow, ignoring, storageError } from "./failures.js";
 import { Files, type LocalFiles } from "./files.js";
-import { BlockScope } from "./gen/kvraft/v1/contact_pb.js";
 import { checkGuess, type Identity, identify } from "./identity.js";
 import type { Arrival } from "./inbox.js";
 import {
@@ -296,6 +295,11 @@ export async function assemble(
       check(isString(lost?.key), "Pass an element of `lostMessages`.");
       await tabs.run("dismissLosses", lost.key, lost.count);
     },
+    unsentChanges: views.unsentChanges,
+    async dismissChange(change) {
+      check(isString(change?.key), "Pass an element of `unsentChanges`.");
+      await tabs.run("dismissChange", change.key);
+    },
     conversation(id) {
       check(!id?.peerId !== !id?.groupId, "Pass either `peerId` or `groupId`.");
       return conversation(keyOf(id));
@@ -315,8 +319,12 @@ export async function assemble(
     },
     setContact: (contactId, { name = "" } = {}) => tabs.run("setContact", contactId, name),
     removeContact: (contactId) => tabs.run("removeContact", contactId),
-    setBlocked: (blockedId, isBlocked, options) =>
-      tabs.run("setBlocked", blockedId, isBlocked, options?.groups ? BlockScope.DIRECT_AND_GROUPS : undefined),
+    async setBlocked(peerId, isBlocked, options) {
+      check(isString(peerId) && peerId, "Pass the user's ID.");
+      const block = { type: "block", isBlocked, coversGroups: Boolean(options?.groups) } as const;
+      const mustBeSent = Boolean(sending.unsent);
+      await tabs.run("change", { id: randomId(), conversation: keyOf({ peerId }), ...block }, { mustBeSent });
+    },
     setPresenceVisibility: (visibility) => tabs.run("setPresenceVisibility", visibility),
     refreshAccount: () => tabs.run("refreshAccount"),
     async setPushToken(push) {

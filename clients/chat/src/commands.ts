@@ -4,10 +4,10 @@
 import { base64Encode } from "@bufbuild/protobuf/wire";
 import { check } from "./arguments.js";
 import { backoff, randomId } from "./async.js";
+import { changeOfMessage, messageGone, nextPosition, withText } from "./changes.js";
 import type { Engine, Link } from "./engine.js";
 import { ChatError } from "./errors.js";
-import { asChatError, errorOfRow, inDoubt, mayBeApplied, storageError } from "./failures.js";
-import type { BlockScope } from "./gen/kvraft/v1/contact_pb.js";
+import { asChatError, errorOfRow, ignoring, inDoubt, mayBeApplied, storageError } from "./failures.js";
 import { ContentType } from "./gen/kvraft/v1/message_pb.js";
 import { isLoggedOut, revocationOf } from "./logout.js";
 import { dismissLosses } from "./losses.js";
@@ -19,12 +19,16 @@ import {
   isEncrypted,
   LOCAL_FILE,
   type MessageRow,
+  type NewChange,
   OUTBOX,
+  type OutboxRow,
   type Plaintext,
   PUSH,
   plaintextsOf,
   type Ref,
   type RequestRow,
+  STATUS,
+  UNSENT_CHANGES,
   UNSENT_REACTIONS,
   UNSENT_READS,
   UNSENT_REQUESTS,
@@ -34,7 +38,6 @@ import { nextOrder } from "./snapshots.js";
 import type { Directory, PresenceVisibility, PushToken, ReactionPage, Role } from "./types.js";
 import {
   destinationOf,
-  millisOf,
   ROLES,
   silentTo,
   TYPING_PAYLOAD,
@@ -46,6 +49,14 @@ import {
 } from "./wire.js";
 
 const TIMEOUT_MS = 10_000;
+
+/** `mustBeSent`: the chat has no storage, so only the server can keep the change. */
+type ChangeOptions = { mustBeSent: boolean };
+/** `mustEncrypt` is the calling tab's choice, whose options may differ. */
+type EditOptions = ChangeOptions & { mustEncrypt: boolean };
+
+/** Whether the server may have a message of the outbox, or is about to. */
+const mayHaveArrived = ({ isInDoubt, attemptTime, error }: OutboxRow) => Boolean(isInDoubt || (attemptTime && !error));
 
 export class Commands {
   readonly #engine: Engine;
@@ -77,6 +88,9 @@ export class Commands {
     const { model } = this.#engine;
     const row = model.store.get(OUTBOX, id);
     model.dequeue(id);
+    for (const change of row ? model.store.rows(UNSENT_CHANGES).values() : []) {
+      if (change.type === "edit" && change.messageId === id) model.store.set(UNSENT_CHANGES, change.id, undefined);
+    }
     if (!row?.attemptTime && !row?.isInDoubt) return;
     model.store.set(OUTBOX, id, {
       ...row,
@@ -183,43 +197,66 @@ export class Commands {
     return this.#online(({ synchronizer }) => synchronizer.loadAccount());
   }
 
-  async edit(key: string, messageId: string, text: string, mustEncrypt: boolean): Promise<void> {
-    await this.#engine.settled(OUTBOX, messageId, Date.now() + TIMEOUT_MS);
-    const row = await this.#find(key, messageId, this.#engine.model.userId);
-    const { revision } = row;
-    const plaintext = this.#plaintext(key, row);
-    check(text || (plaintext ?? row).body?.media, "Only a caption can be empty.");
-    if (plaintext) {
-      const secret = {
-        body: { ...plaintext.body, payload: base64Encode(utf8(text)) },
-        reactionKey: plaintext.reactionKey,
-      };
-      return this.#request(randomId(), { id: messageId, conversation: key, revision, secret });
-    }
-    if (mustEncrypt || this.#engine.encryption?.encrypts(idOf(key))) {
-      if (!row.body) throw new ChatError("MESSAGE_NOT_FOUND", "The message is deleted.");
+  async edit(id: string, key: string, messageId: string, text: string, options: EditOptions): Promise<void> {
+    const { store, userId: senderId } = this.#engine.model;
+    if (!store.isOpen(key)) await store.open([key]);
+    const queued = store.get(OUTBOX, messageId);
+    const unsent = queued?.conversation === key && !queued.discarded ? queued : undefined;
+    const row = unsent ? undefined : this.#find(key, messageId, senderId);
+    const secret = row ? this.#plaintext(key, row) : unsent?.secret;
+    const body = (secret ?? row ?? unsent)?.body;
+    const pending = changeOfMessage(store, key, messageId, senderId);
+    if (!body || pending?.type === "delete") throw messageGone();
+    check(text || body.media, "Only a caption can be empty.");
+    if (!secret && (options.mustEncrypt || this.#engine.encryption?.encrypts(idOf(key))))
       throw new ChatError("ENCRYPTION_FAILED", "The message is not encrypted, so its new text would not be either.");
+    const edited = withText(body, text);
+    // With encryption, the same text again reaches the devices that could not read it.
+    if (!secret && !pending && edited.payload === body.payload) return;
+    if (unsent && !pending && !mayHaveArrived(unsent)) {
+      store.set(OUTBOX, messageId, {
+        ...unsent,
+        ...(secret ? { secret: { ...secret, body: edited } } : { body: edited }),
+      });
+      if (!(await store.flush())) throw inDoubt(storageError("the edit is only in memory"));
+      return;
     }
-    return this.#online(async ({ socket, model, userId, deviceId }) => {
-      const payload = utf8(text);
-      const message = { messageId, senderId: userId, destination: destinationOf(key), revision: BigInt(revision) };
-      const { editTime } = await socket.call("EditMessage", { ...message, deviceId, payload });
-      model.live(() => model.edit(key, revision, payload, millisOf(editTime) ?? 0));
-    });
+    const target = { id, conversation: key, messageId, senderId, revision: row?.revision };
+    await this.change({ ...target, type: "edit", text, isEncrypted: Boolean(secret) }, options);
   }
 
-  async delete(key: string, messageId: string, senderId: string): Promise<void> {
-    if (this.#engine.model.store.get(OUTBOX, messageId)) return this.discard(messageId);
-    const { revision } = await this.#find(key, messageId, senderId);
-    await this.#online(async ({ socket, model, userId, deviceId }) => {
-      const message = { messageId, senderId, destination: destinationOf(key), revision: BigInt(revision) };
-      await socket.call("DeleteMessage", {
-        ...message,
-        actorId: userId,
-        deviceId: senderId === userId ? deviceId : "",
-      });
-      model.live(() => model.delete(key, revision));
-    });
+  async delete(id: string, key: string, messageId: string, senderId: string, options: ChangeOptions): Promise<void> {
+    const { store } = this.#engine.model;
+    if (!store.isOpen(key)) await store.open([key]);
+    if (store.get(OUTBOX, messageId)) return this.discard(messageId);
+    const { revision } = this.#find(key, messageId, senderId);
+    await this.change({ id, conversation: key, type: "delete", messageId, senderId, revision }, options);
+  }
+
+  /** Puts a change into the outbox. Unless the chat is offline, it then waits for the outcome until the timeout. */
+  async change(change: NewChange, { mustBeSent }: ChangeOptions): Promise<void> {
+    const { store } = this.#engine.model;
+    const { id } = change;
+    const { state, error } = store.get(STATUS) ?? {};
+    if (state === "stopped" && error) throw errorOfRow(error);
+    const order = nextPosition(store.rows(UNSENT_CHANGES));
+    store.set(UNSENT_CHANGES, id, store.get(UNSENT_CHANGES, id) ?? { ...change, order });
+    const deadline = Date.now() + (state === "offline" && !mustBeSent ? 0 : TIMEOUT_MS);
+    const refusal = await this.#engine.settled(UNSENT_CHANGES, id, deadline).catch(ignoring("OFFLINE"));
+    if (refusal) {
+      this.dismissChange(id);
+      throw errorOfRow(refusal);
+    }
+    const waiting = store.get(UNSENT_CHANGES, id);
+    if (!waiting) return;
+    store.set(UNSENT_CHANGES, id, { ...waiting, isDetached: true });
+    if (mustBeSent) throw inDoubt(new ChatError("OFFLINE", "The change is not sent yet."));
+    if (!(await store.flush())) throw inDoubt(storageError("the change is only in memory"));
+  }
+
+  dismissChange(id: string): void {
+    const { store } = this.#engine.model;
+    if (store.get(UNSENT_CHANGES, id)?.error) store.set(UNSENT_CHANGES, id, undefined);
   }
 
   clear(key: string, revision: number): Promise<void> {
@@ -231,14 +268,14 @@ export class Commands {
     });
   }
 
-  mute(key: string, until: number | undefined): Promise<void> {
-    return this.#updateSettings(key, "mute_until", { muteUntil: timeOf(until) });
-  }
-
   setDisappearAfter(key: string, milliseconds: number | undefined): Promise<void> {
     const fields = { disappearAfter: timeOf(milliseconds) };
-    if (key[0] === "u") return this.#updateSettings(key, "disappear_after", fields);
-    return this.#updateGroup(key.slice(1), ["disappear_after"], fields);
+    const paths = ["disappear_after"];
+    if (key[0] === "g") return this.#updateGroup(key.slice(1), paths, fields);
+    const update = { conversation: targetOf(key), settings: fields, updateMask: { paths } };
+    return this.#write(({ socket, userId, deviceId }) =>
+      socket.call("UpdateConversationSettings", { userId, deviceId, ...update }),
+    );
   }
 
   createGroup(groupId: string, title: string, memberIds: string[], idempotencyKey: string): Promise<void> {
@@ -304,11 +341,6 @@ export class Commands {
     return this.#writeAccount(({ socket, userId }) => socket.call("DeleteContact", { userId, contactId }));
   }
 
-  setBlocked(blockedId: string, isBlocked: boolean, scope?: BlockScope): Promise<void> {
-    const method = isBlocked ? "BlockUser" : "UnblockUser";
-    return this.#writeAccount(({ socket, userId }) => socket.call(method, { userId, blockedId, scope }));
-  }
-
   setPresenceVisibility(visibility: PresenceVisibility): Promise<void> {
     const settings = { presenceVisibility: VISIBILITIES.indexOf(visibility) + 1 };
     check(settings.presenceVisibility, `${visibility} is not a visibility.`);
@@ -331,11 +363,9 @@ export class Commands {
     return { isConfirmed: Boolean(isConfirmed), token };
   }
 
-  /** Call it before waiting for a connection, whose synchronization may drop the entry from the device. */
-  async #find(key: string, id: string, senderId: string): Promise<MessageRow> {
-    const { model } = this.#engine;
-    await model.store.open([key]);
-    const row = model.messages(key).findLast((each) => each.id === id && each.senderId === senderId);
+  /** Returns a message of an open conversation. */
+  #find(key: string, id: string, senderId: string): MessageRow {
+    const row = this.#engine.model.messages(key).findLast((each) => each.id === id && each.senderId === senderId);
     if (!row) throw new ChatError("MESSAGE_NOT_FOUND", `The timeline has no sent message ${id} from ${senderId}.`);
     return row;
   }
@@ -347,12 +377,12 @@ export class Commands {
     throw new ChatError("ENCRYPTION_FAILED", "This device cannot decrypt the message.");
   }
 
-  /** Sends an encrypted edit or silent message through the outbox. Once it is encrypted, a timeout does not stop it. */
+  /** Sends an encrypted silent message through the outbox. Once it is encrypted, a timeout does not stop it. */
   async #request(id: string, fields: Omit<RequestRow, "order">): Promise<void> {
     const { store } = this.#engine.model;
     const deadline = Date.now() + TIMEOUT_MS;
     await this.#engine.connected(deadline);
-    const order = Math.max(0, ...Array.from(store.rows(UNSENT_REQUESTS).values(), (row) => row.order)) + 1;
+    const order = nextPosition(store.rows(UNSENT_REQUESTS));
     store.set(UNSENT_REQUESTS, id, store.get(UNSENT_REQUESTS, id) ?? { ...fields, order });
     try {
       const error = await this.#engine.settled(UNSENT_REQUESTS, id, deadline);
@@ -360,13 +390,6 @@ export class Commands {
     } finally {
       if (!store.get(UNSENT_REQUESTS, id)?.sealed) store.set(UNSENT_REQUESTS, id, undefined);
     }
-  }
-
-  #updateSettings(key: string, path: string, settings: object): Promise<void> {
-    const fields = { conversation: targetOf(key), settings, updateMask: { paths: [path] } };
-    return this.#write(({ socket, userId, deviceId }) =>
-      socket.call("UpdateConversationSettings", { userId, deviceId, ...fields }),
-    );
   }
 
   #updateGroup(groupId: string, paths: string[], fields: object): Promise<void> {

@@ -13,7 +13,7 @@ import type { Tabs } from "./tabs.js";
 import type { Content, Conversation, FileUri } from "./types.js";
 import type { Unsent } from "./unsent.js";
 import type { Views } from "./views.js";
-import { bodyOf, utf8 } from "./wire.js";
+import { bodyOf, checkPayload, utf8 } from "./wire.js";
 
 const TYPING_INTERVAL_MS = 2_000;
 const REACTION_BYTES_MAX = 128;
@@ -38,6 +38,7 @@ export function createConversation(
 ): Conversation {
   const id = idOf(key);
   const encrypts = () => Boolean(encryption?.encrypts(idOf(key)));
+  const mustBeSent = Boolean(unsent);
   let typingTime = -Infinity;
   /** Keeps a message behind an earlier one whose file is still being copied or encrypted. */
   let lastEnqueued: Promise<unknown> = Promise.resolve();
@@ -74,6 +75,10 @@ export function createConversation(
     lastEnqueued = enqueued.catch(() => {}).then(() => store.set(PREPARING, id, undefined));
     await enqueued;
     return id;
+  }
+
+  function muteUntil(until: number | undefined): Promise<void> {
+    return tabs.run("change", { id: randomId(), conversation: key, type: "mute", until }, { mustBeSent });
   }
 
   function groupId(): string {
@@ -133,15 +138,16 @@ export function createConversation(
     discard: (messageId) => tabs.run("discard", messageId),
     async edit(messageId, text) {
       check(isString(text), "`text` must be a string.");
-      await tabs.run("edit", key, messageId, text, encrypts());
+      checkPayload(utf8(text));
+      await tabs.run("edit", randomId(), key, messageId, text, { mustBeSent, mustEncrypt: encrypts() });
     },
-    delete: (messageId, senderId = userId) => tabs.run("delete", key, messageId, senderId),
+    delete: (messageId, senderId = userId) => tabs.run("delete", randomId(), key, messageId, senderId, { mustBeSent }),
     loadOlder: () => tabs.run("loadOlder", key),
     async mute(until = INDEFINITELY) {
       check(Number(until) > Date.now(), "`until` must be a time in the future, not a duration.");
-      await tabs.run("mute", key, Math.min(Number(until), INDEFINITELY));
+      await muteUntil(Math.min(Number(until), INDEFINITELY));
     },
-    unmute: () => tabs.run("mute", key, undefined),
+    unmute: () => muteUntil(undefined),
     setDisappearAfter: (milliseconds) => tabs.run("setDisappearAfter", key, milliseconds || undefined),
     updateGroup: async ({ title, adminsOnly }) => tabs.run("updateGroup", groupId(), { title, adminsOnly }),
     addMembers: async (userIds) => tabs.run("addMembers", groupId(), userIdsOf(userIds)),

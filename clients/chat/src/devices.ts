@@ -81,12 +81,15 @@ export class Devices {
   }
 
   async #call<T>(method: string, fields: object): Promise<T> {
-    const call = async () =>
-      callSessions<T>(this.#url, await this.#tokens.get(), method, { userId: this.#userId, ...fields });
-    return call().catch((error) => {
-      if (asChatError(error).reason !== "CREDENTIALS_INVALID") throw error;
-      this.#tokens.invalidate();
-      return call();
-    });
+    for (let refusals = 0; ; refusals++) {
+      try {
+        return await callSessions<T>(this.#url, await this.#tokens.get(), method, { userId: this.#userId, ...fields });
+      } catch (error) {
+        if (asChatError(error).reason !== "CREDENTIALS_INVALID" || refusals === 2) throw error;
+        this.#tokens.invalidate();
+        // After a removal, the token must be newer than it, and `iat` counts whole seconds.
+        if (refusals) await new Promise<void>((resolve) => startTimer(resolve, 1_000));
+      }
+    }
   }
 }

@@ -25,6 +25,7 @@ import {
   type Ref,
   STALE,
   SYNC_CURSOR,
+  UNSENT_CHANGES,
   UNSENT_REACTIONS,
   UNSENT_READS,
 } from "./records.js";
@@ -179,18 +180,27 @@ export class Model {
     this.update(key, settingsOf(change.settings));
     if (group) {
       const role = ROLES.find((name) => group.role === `GROUP_ROLE_${name.toUpperCase()}`) ?? "member";
-      const { title, adminsOnly } = group;
+      const { title, adminsOnly, memberCount } = group;
+      const revision = Number(group.modRevision);
       const disappearAfter = millisOf(group.disappearAfter);
-      this.update(key, { title, disappearAfter, group: { role, adminsOnly, revision: Number(group.modRevision) } });
+      this.update(key, { title, disappearAfter, group: { role, adminsOnly, revision, memberCount } });
     } else if (key[0] === "g") {
-      this.update(key, { title: this.conversation(key).title ?? "", group: undefined });
+      const title = rowOf(conversation?.lastEntry ?? { revision: 0n })?.title ?? this.conversation(key).title ?? "";
+      this.update(key, { title, group: undefined });
       this.store.set(MEMBERS, key, undefined);
       this.#dropReactions(key);
     }
   }
 
   /** Applies the last entry and the unread count of a listed conversation. */
-  summarize(key: string, { lastEntry, unreadCount, readRevision, deliveredRevision, unavailable }: Conversation): void {
+  summarize(key: string, summary: Conversation): void {
+    const { lastEntry, unreadCount, readRevision, deliveredRevision, droppedMessages, unavailable } = summary;
+    const dropped: ConversationRow["dropped"] = droppedMessages.map((each) => [
+      each.userId,
+      Number(each.firstRevision),
+      Number(each.lastRevision),
+    ]);
+    if (dropped.length || this.conversation(key).dropped) this.update(key, { dropped });
     if (lastEntry) this.addNewest(key, [lastEntry]);
     this.#advanceMarker(key, this.userId, Number(readRevision));
     this.#advanceDelivered(key, Number(deliveredRevision));
@@ -356,6 +366,14 @@ export class Model {
     }
   }
 
+  /** Gives the edits of a message that has left the outbox its revision. */
+  #redirectChanges(key: string, messageId: string, revision: number): void {
+    for (const row of this.store.rows(UNSENT_CHANGES).values()) {
+      if (row.conversation === key && row.type === "edit" && row.messageId === messageId)
+        this.store.set(UNSENT_CHANGES, row.id, { ...row, revision });
+    }
+  }
+
   /** Takes over the entries that were read from the database. */
   #adopt(key: string): void {
     const { store } = this;
@@ -407,6 +425,7 @@ export class Model {
     if (queued && !queued.discarded) {
       this.dequeue(id);
       this.redirectReplies(key, id, revision);
+      this.#redirectChanges(key, id, revision);
       if (queued.reaction)
         this.store.set(UNSENT_REACTIONS, entryId(key, revision), {
           value: queued.reaction,

@@ -1,11 +1,13 @@
-// Sends what the device has stored for the server: messages, reactions, read markers and the push token.
+// Sends what the device has stored for the server: messages, changes, reactions, read markers and the push token.
 
 import { base64Encode } from "@bufbuild/protobuf/wire";
 import { Alarm, backoff } from "./async.js";
+import { pendingChanges, requestEncryptedEdit, sendChange } from "./changes.js";
 import { serverNow } from "./clock.js";
 import { ChatError } from "./errors.js";
 import { asChatError, errorRow, ignoring, inDoubt, mayBeApplied, THROTTLED } from "./failures.js";
 import {
+  type ChangeRow,
   FAULTS,
   isUploading,
   OUTBOX,
@@ -15,6 +17,7 @@ import {
   parseEntryId,
   plaintextsOf,
   STALE,
+  UNSENT_CHANGES,
   UNSENT_REACTIONS,
   UNSENT_READS,
   UNSENT_REQUESTS,
@@ -36,7 +39,7 @@ export class Outbox {
   readonly #synchronizer: Synchronizer;
   /** The lanes that are running. A lane has one call in flight, which keeps its order across retries. */
   readonly #lanes = new Set<string>();
-  /** Lets an edit overtake an upload. */
+  /** Lets a change overtake an upload. */
   readonly #requested = new Alarm();
   /** By the ID of an unconfirmed message or request: whether an attempt may have been applied. */
   readonly #doubts = new Map<string, boolean>();
@@ -54,15 +57,16 @@ export class Outbox {
     const push = this.#store.get(PUSH);
     if (push?.isShared) this.#store.set(PUSH, "", { ...push, sentTo: undefined });
     const unlisten = this.#store.listen((table, id) => this.#onChange(table, id));
-    for (const table of [OUTBOX, UNSENT_REQUESTS, UNSENT_REACTIONS, UNSENT_READS, PUSH]) {
+    for (const table of [OUTBOX, UNSENT_CHANGES, UNSENT_REQUESTS, UNSENT_REACTIONS, UNSENT_READS, PUSH]) {
       for (const id of this.#store.rows<unknown>(table).keys()) this.#onChange(table, id);
     }
     this.#session.socket.closed.then(unlisten);
   }
 
   #onChange(table: string, id: string): void {
-    if (table === UNSENT_REQUESTS) this.#requested.ring();
-    if (table === OUTBOX || table === UNSENT_REQUESTS) {
+    const isRequest = table === UNSENT_REQUESTS || table === UNSENT_CHANGES;
+    if (isRequest) this.#requested.ring();
+    if (table === OUTBOX || isRequest) {
       const row = this.#store.get<{ conversation: string }>(table, id);
       if (row) this.#run(`send ${row.conversation}`, () => this.#nextMessage(row.conversation));
     } else if (table === UNSENT_READS) this.#run(`read ${id}`, () => this.#nextRead(id));
@@ -120,6 +124,8 @@ export class Outbox {
     const row = waiting.find(({ sealed }) => sealed) ?? waiting.sort(byOrder)[0];
     const [request] = requests.sort(([, a], [, b]) => Number(!a.sealed) - Number(!b.sealed) || a.order - b.order);
     if (request && !row?.sealed) return this.#sendRequest(request[0]);
+    const change = request ? undefined : this.#firstChange(key);
+    if (change) return this.#sendChange(change);
     if (!row) return undefined;
     // A tab that was suspended may hand over a message that another has sent meanwhile.
     if (!this.#store.isOpen(key)) return this.#store.open([key]);
@@ -135,7 +141,7 @@ export class Outbox {
       this.#update(row.id, { error: errorRow(final), sealed: undefined, ...(isInDoubt && { isInDoubt }) });
       if (isInDoubt) this.#synchronizer.schedule(); // if the server has the message, it becomes sent
     });
-    return upload && this.#session.cipher ? Promise.race([settled, this.#requested.wait()]) : settled;
+    return upload ? Promise.race([settled, this.#requested.wait()]) : settled;
   }
 
   /** Awaits a step, whose error then covers all attempts. Those of earlier connections have unknown outcomes. */
@@ -150,6 +156,34 @@ export class Outbox {
     if (!this.#store.get(OUTBOX, id) && !this.#store.get(UNSENT_REQUESTS, id)) this.#doubts.delete(id);
   }
 
+  /** Returns a conversation's oldest change that does not wait for its message to be sent. */
+  #firstChange(key: string): ChangeRow | undefined {
+    const isWaiting = (row: ChangeRow) => row.type === "edit" && this.#store.get(OUTBOX, row.messageId);
+    return pendingChanges(this.#store).find((row) => row.conversation === key && !isWaiting(row));
+  }
+
+  async #sendChange(change: ChangeRow): Promise<void> {
+    const { id, conversation, isAttempted = false } = change;
+    this.#store.set(UNSENT_CHANGES, id, { ...change, isAttempted: true });
+    try {
+      if (!this.#store.isOpen(conversation)) await this.#store.open([conversation]);
+      if (change.type === "edit" && change.isEncrypted) return await requestEncryptedEdit(this.#store, change);
+      await this.#track(id, isAttempted, sendChange(this.#session, this.#synchronizer, change));
+      this.#settleChange(id);
+    } catch (cause) {
+      this.#settleChange(id, this.#final(cause));
+    }
+  }
+
+  /** Removes a change that the server has applied, or marks it as failed. */
+  #settleChange(id: string, error?: ChatError): void {
+    const change = this.#store.get(UNSENT_CHANGES, id);
+    if (!change) return;
+    this.#store.set(UNSENT_CHANGES, id, error && { ...change, error: errorRow(error) });
+    if (error && change.isDetached) this.#session.socket.retries.refused(error);
+    if (error && mayBeApplied(error)) this.#synchronizer.schedule();
+  }
+
   get #cipher(): Cipher {
     if (this.#session.cipher) return this.#session.cipher;
     throw new ChatError("ENCRYPTION_FAILED", "The connected tab lacks the option `encryption`.");
@@ -159,9 +193,11 @@ export class Outbox {
     try {
       const wasAttempted = Boolean(this.#store.get(UNSENT_REQUESTS, id)?.sealed);
       await this.#track(id, wasAttempted, this.#cipher.sendRequest(id));
+      if (!this.#store.get(UNSENT_REQUESTS, id)) this.#settleChange(id);
     } catch (cause) {
-      const [row, error] = [this.#store.get(UNSENT_REQUESTS, id), errorRow(this.#final(cause))];
-      this.#store.set(UNSENT_REQUESTS, id, row && { ...row, error }); // for the caller, if it still waits
+      const [row, error] = [this.#store.get(UNSENT_REQUESTS, id), this.#final(cause)];
+      this.#settleChange(id, error);
+      this.#store.set(UNSENT_REQUESTS, id, row && { ...row, error: errorRow(error) }); // for a caller that still waits
       this.#store.set(UNSENT_REQUESTS, id, undefined);
     }
   }

@@ -49,12 +49,14 @@ export interface ConversationRow {
   /** The newest own message that another user has acknowledged. */
   deliveredThrough: number;
   markers: [userId: string, revision: number][];
+  /** The ranges of own messages that a user's block has dropped. */
+  dropped?: [userId: string, ...span: Span][];
   mutedUntil?: number;
   disappearAfter?: number;
   /** A group's title. It outlasts the membership. */
   title?: string;
   /** Set while the user is a member. `revision` is that of the last change to the group. */
-  group?: { role: Role; adminsOnly: boolean; revision: number };
+  group?: { role: Role; adminsOnly: boolean; revision: number; memberCount?: number };
   // These let a start do without the entries.
   /** Maintained by the store, as of its last write. */
   preview?: Preview;
@@ -170,6 +172,8 @@ export interface MessageRow {
   /** Unset if the message is deleted, or a membership event. */
   body?: Body;
   membership?: Membership;
+  /** In the event of a departure, the group's title. */
+  title?: string;
   editTime?: number;
   disappearTime?: number;
   system?: true;
@@ -198,6 +202,29 @@ export interface OutboxRow {
   reaction?: string;
   error?: ErrorRow;
 }
+
+/** The message of an edit or a deletion. While it is in the outbox, it has no revision. */
+type Target = { messageId: string; senderId: string; revision?: number };
+
+/** A block belongs to the direct conversation with its user. */
+export type NewChange = { id: string; conversation: string } & (
+  | ({ type: "edit"; text: string; isEncrypted: boolean } & Target)
+  | ({ type: "delete" } & Target)
+  | { type: "mute"; until?: number }
+  | { type: "block"; isBlocked: boolean; coversGroups: boolean }
+);
+
+export type ChangeRow = NewChange & {
+  order: number;
+  /** Whether it has been given to the server, which may have applied it. */
+  isAttempted?: true;
+  /** Whether its caller has stopped waiting, so that only the status can report a refusal. */
+  isDetached?: true;
+  error?: ErrorRow;
+};
+
+export type Privacy = Omit<Account, "contacts">;
+export const DEFAULT_PRIVACY: Privacy = { blocked: [], presenceVisibility: "everyone" };
 
 /** A message that has yet to enter the outbox. */
 export interface Draft extends Pick<OutboxRow, "body" | "secret"> {
@@ -232,7 +259,7 @@ export const TICKET: Table<string> = "ticket";
 export const CONTACTS_CURSOR: Table<number> = "contactsCursor";
 /** `sentTo` is the revision of the device's registration that has the token, or its deletion. */
 export const PUSH: Table<{ token?: PushToken; isShared?: boolean; sentTo?: number }> = "push";
-export const PRIVACY: Table<Omit<Account, "contacts">> = "privacy";
+export const PRIVACY: Table<Privacy> = "privacy";
 /** The message IDs and times of the newest receipts whose messages the device lacks. */
 export const EARLY_RECEIPTS: Table<[id: string, time: number][]> = "earlyReceipts";
 export const STATUS: Table<Omit<Status, "error"> & { error?: ErrorRow }> = "~status";
@@ -272,6 +299,7 @@ export const PREPARING: Table<true> = "~preparing";
 export const PROGRESS: Table<number> = "~progress";
 
 // By a random ID.
+export const UNSENT_CHANGES: Table<ChangeRow> = "unsentChanges";
 export const UNSENT_REQUESTS: Table<RequestRow> = "unsentRequests";
 /** Decrypted silent messages that the listeners have not had yet. `data` is in base64. */
 export const UNREPORTED: Table<{ key: string; seq: number; silent: Omit<SilentMessage, "data">; data: string }> =

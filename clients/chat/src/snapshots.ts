@@ -2,6 +2,7 @@
 
 import { base64Decode } from "@bufbuild/protobuf/wire";
 import { isCoordinates } from "./arguments.js";
+import { changeOfMessage, changeOfMute, withText } from "./changes.js";
 import { serverNow } from "./clock.js";
 import { seenThrough } from "./entries.js";
 import { errorOfRow } from "./failures.js";
@@ -10,6 +11,7 @@ import { plaintextOf } from "./plaintexts.js";
 import { showReactions } from "./reactions.js";
 import {
   type Body,
+  type ChangeRow,
   CONTACTS,
   CONVERSATIONS,
   type ConversationRow,
@@ -36,6 +38,7 @@ import type { ConversationState, Coordinates, Message, Quote } from "./types.js"
 import { textOf } from "./wire.js";
 
 const NOBODY: readonly string[] = [];
+const NO_RECEIPTS = { status: "sent", readBy: NOBODY } as const;
 const UNREADABLE = { type: "data", text: "" } as const;
 const RANDOM_ID = /^[0-9a-f]{32}$/;
 const FILE_TYPES = new Map<number, Message["type"]>([
@@ -75,7 +78,9 @@ export class Snapshots {
 
   state(key: string): ConversationState {
     const conversation = this.conversation(key);
-    const { from = Infinity, mutedUntil = 0, group } = conversation;
+    const { from = Infinity, group } = conversation;
+    const mute = changeOfMute(this.#store, key);
+    const mutedUntil = (mute ? mute.until : conversation.mutedUntil) ?? 0;
     const { unsent, discarded } = this.outbox(key);
     const { last, unread = 0 } = this.#preview(key, discarded) ?? {};
     const [id, lastUnsent, seen] = [idOf(key), unsent.at(-1), seenThrough(conversation)];
@@ -126,7 +131,8 @@ export class Snapshots {
       return { state: "loading" };
     }
     const row = store.entries(key).find(ref, this.#userId);
-    if (row?.body) return { state: "found", message: this.entry(key, row) };
+    const message = row?.body && this.entry(key, row);
+    if (message && message.type !== "deleted") return { state: "found", message };
     const { from = Infinity, removedThrough } = this.conversation(key);
     const isKnown =
       row || typeof ref === "string" || ref >= from || ref <= removedThrough || store.get(GONE, entryId(key, ref));
@@ -135,14 +141,11 @@ export class Snapshots {
 
   entry(key: string, row: MessageRow): Message {
     const conversation = this.conversation(key);
-    const { id, senderId, revision, time, body, membership, disappearTime } = row;
+    const { id, senderId, revision, time, membership, disappearTime } = row;
+    const change = row.body && changeOfMessage(this.#store, key, id, senderId);
+    const body = change?.type === "delete" ? undefined : row.body;
     const own = senderId === this.#userId && !row.system;
-    const joined = own && body && this.#store.entries(key).joinedAfter(revision);
-    const readBy = joined
-      ? conversation.markers.flatMap(([user, read]) => (read >= revision && !joined.has(user) ? user : []))
-      : NOBODY;
-    const isDelivered = own && body && conversation.deliveredThrough >= revision;
-    const status = readBy.length ? "read" : isDelivered ? "delivered" : "sent";
+    const { status, readBy } = own && body ? this.#receipts(key, revision) : NO_RECEIPTS;
     const unread = Boolean(body) && revision > seenThrough(conversation);
     const reaction = body && this.#store.get(UNSENT_REACTIONS, entryId(key, revision));
     const plaintext = body && plaintextOf(this.#store, key, row);
@@ -158,7 +161,8 @@ export class Snapshots {
       state !== "read" && report.id === id ? { userId, deviceId, state } : [],
     );
     const repair = { ...(waitingFor && { waitingFor }), ...(unreadableBy?.length && { unreadableBy }) };
-    return this.#cached(row, [status, unread, readBy.join("\n"), reaction, plaintext, JSON.stringify(repair)], () => ({
+    const inputs = [status, unread, readBy.join("\n"), reaction, plaintext, change?.id, JSON.stringify(repair)];
+    return this.#cached(row, inputs, () => ({
       // Only the SDK's own IDs are certain not to be reused.
       key: own && RANDOM_ID.test(id) ? id : String(revision),
       ...{ id, senderId, own, revision, time, editTime, disappearTime, status, readBy, unread },
@@ -166,9 +170,13 @@ export class Snapshots {
       system: Boolean(row.system),
       encryption,
       ...repair,
-      ...showReactions(row.reactions, reaction?.value, read),
+      ...(change && { changePending: true }),
+      ...showReactions(body && row.reactions, reaction?.value, read),
       ...(body
-        ? contentOf(disappearing(plaintext?.body ?? body, disappearTime), encryption === "undecryptable")
+        ? contentOf(
+            disappearing(edited(plaintext?.body ?? body, change), disappearTime),
+            encryption === "undecryptable",
+          )
         : { type: membership ? "membership" : "deleted", text: "", membership }),
     }));
   }
@@ -177,15 +185,30 @@ export class Snapshots {
     const { id, time, body, error } = row;
     const uploaded = body.media?.uri.startsWith(LOCAL_FILE) ? (this.#store.get(PROGRESS, id) ?? 0) : 1;
     const progress = body.media && !error ? uploaded : undefined;
-    return this.#cached(row, [progress], () => ({
+    const change = changeOfMessage(this.#store, row.conversation, id, this.#userId);
+    return this.#cached(row, [progress, change?.id], () => ({
       ...{ key: id, id, senderId: this.#userId, own: true, time, readBy: NOBODY, unread: false, progress },
       system: false,
       ...showReactions(undefined, row.reaction),
       encryption: row.secret && "encrypted",
-      ...contentOf(row.secret ? { ...row.secret.body, replyTo: body.replyTo } : body),
+      ...contentOf(edited(row.secret ? { ...row.secret.body, replyTo: body.replyTo } : body, change)),
+      ...(change && { changePending: true }),
       status: error ? "failed" : "pending",
       error: error && errorOfRow(error),
     }));
+  }
+
+  /** Returns how far an own message has come. A marker covers only the messages that reached its user. */
+  #receipts(key: string, revision: number): Pick<Message, "status" | "readBy"> {
+    const { markers, deliveredThrough, dropped = [], group } = this.conversation(key);
+    const blockers = dropped.flatMap(([user, first, last]) => (first <= revision && revision <= last ? user : []));
+    const joined = this.#store.entries(key).joinedAfter(revision);
+    const hasReceived = (user: string) => !joined.has(user) && !blockers.includes(user);
+    const readBy = markers.flatMap(([user, read]) => (read >= revision && hasReceived(user) ? user : []));
+    const otherCount = (group?.memberCount ?? 0) - 1 - joined.size;
+    const hasReachedNobody = blockers.length > 0 && blockers.length >= otherCount;
+    const isDelivered = deliveredThrough >= revision && !hasReachedNobody;
+    return { status: readBy.length ? "read" : isDelivered ? "delivered" : "sent", readBy };
   }
 
   #preview(key: string, discarded: string[]): Preview | undefined {
@@ -201,6 +224,9 @@ export class Snapshots {
     return message;
   }
 }
+
+const edited = (body: Body, change: ChangeRow | undefined) =>
+  change?.type === "edit" ? withText(body, change.text) : body;
 
 /** A file carries its message's time, because the app may keep it for longer than the device keeps the message. */
 function disappearing(body: Body, disappearTime: number | undefined): Body {

@@ -25,6 +25,9 @@ function affected(before: ConversationRow, after: ConversationRow): Range[] {
     const moved = [...was.keys(), ...is.keys()].filter((user) => was.get(user) !== is.get(user));
     pairs.push(moved.flatMap((user) => [was.get(user) ?? 0, is.get(user) ?? 0]));
   }
+  const dropped = [before.dropped ?? [], after.dropped ?? []];
+  if (String(dropped[0]) !== String(dropped[1]) || before.group?.memberCount !== after.group?.memberCount)
+    for (const [, first, last] of dropped.flat()) pairs.push([first - 1, last]);
   return pairs
     .map((each): Range => [Math.min(...each) + 1, Math.max(...each)])
     .filter(([first, last]) => first <= last);

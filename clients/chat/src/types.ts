@@ -130,6 +130,17 @@ export interface Chat {
   readonly lostMessages: Observable<readonly LostMessages[]>;
   /** Removes an element of `lostMessages`, unless its count has grown since. */
   dismissLostMessages(lost: LostMessages): Promise<void>;
+  /**
+   * The edits, deletions, mutes and blocks in the outbox, oldest first. Each shows at once, and is sent in order, also
+   * after a reload. If the server refuses one after its method has resolved, it is undone, `status.error` has the reason
+   * for 5 s, and it stays here with its `error` until it is dismissed.
+   *
+   * Their methods resolve once the server has applied the change, and reject if it refuses. While the chat is `offline`,
+   * or after 10 s, they resolve once the change is stored. Without a storage, they then reject as `send` does.
+   */
+  readonly unsentChanges: Observable<readonly UnsentChange[]>;
+  /** Removes an element of `unsentChanges` that has failed. */
+  dismissChange(change: UnsentChange): Promise<void>;
   /** Returns a conversation, which need not have messages yet. The same ID returns the same object. */
   conversation(id: ConversationId): Conversation;
   /** Returns a user's presence. It is watched while it has a subscriber, for up to 500 users at a time. */
@@ -147,7 +158,7 @@ export interface Chat {
   setContact(userId: string, contact?: { name?: string }): Promise<void>;
   /** Removes a contact. */
   removeContact(userId: string): Promise<void>;
-  /** Blocks a user's direct messages and, with `groups`, also their group messages. Unblocking ends both. */
+  /** Blocks a user's direct messages and, with `groups`, also their group messages. Unblocking ends both. It works offline. */
   setBlocked(userId: string, blocked: boolean, options?: { groups?: boolean }): Promise<void>;
   /** Sets who can see the user's presence. */
   setPresenceVisibility(visibility: PresenceVisibility): Promise<void>;
@@ -234,6 +245,22 @@ export interface LostMessages {
   readonly count: number;
 }
 
+/** A change that the server has not applied. */
+export interface UnsentChange {
+  /** A key for rendering that is unique in the list. */
+  readonly key: string;
+  /** What the user has done. */
+  readonly type: "edit" | "delete" | "mute" | "unmute" | "block" | "unblock";
+  /** Its conversation. That of a block is the direct one with the user. */
+  readonly conversation: ConversationId;
+  /** The message of an edit or a deletion. */
+  readonly messageId?: string;
+  /** The new text of an edit. */
+  readonly text?: string;
+  /** Why it has failed. Unset while it is pending. */
+  readonly error?: ChatError;
+}
+
 /** Names a direct conversation by the other user, or a group. A `ConversationState` is also one. */
 export type ConversationId =
   { readonly peerId: string; readonly groupId?: undefined } | { readonly groupId: string; readonly peerId?: undefined };
@@ -241,8 +268,9 @@ export type ConversationId =
 /**
  * A direct conversation or a group.
  *
- * `send`, `retry`, `discard`, `react` and `markRead` work offline. The other methods that return a promise wait up to
- * 10 s for a connection, and then reject with `OFFLINE`.
+ * `send`, `retry`, `discard`, `react` and `markRead` work offline, and so do `edit`, `delete`, `mute` and `unmute` (see
+ * `Chat.unsentChanges`). The other methods that return a promise wait up to 10 s for a connection, and then reject with
+ * `OFFLINE`.
  */
 export interface Conversation {
   /** The other user, or the group. */
@@ -270,7 +298,7 @@ export interface Conversation {
    * deleted for everyone.
    */
   discard(messageId: string): Promise<void>;
-  /** Replaces the text of one of the user's messages. It waits up to 10 s for a pending one to be sent. */
+  /** Replaces the text of one of the user's messages, which may be unsent. */
   edit(messageId: string, text: string): Promise<void>;
   /** Deletes a message for everyone, or discards an unsent one. A group's admin passes another sender's ID. */
   delete(messageId: string, senderId?: string): Promise<void>;
@@ -363,6 +391,8 @@ export interface Content<F = FileSource> {
   text?: string;
   /** A file to upload. It is kept in the storage until it is sent. A `File` keeps its name (see `sendFileNames`). */
   file?: F;
+  /** Whether the message's type is `file`, whatever the MIME type. Default: false. */
+  asDocument?: boolean;
   /** A location, instead of `text`. */
   location?: Coordinates;
   /** Application-defined bytes, instead of `text`. */
@@ -487,7 +517,7 @@ export interface Message {
   readonly own: boolean;
   /** Whether your back end posted it to a group as a system message. Users cannot send one. */
   readonly system: boolean;
-  /** The kind of content. A file's MIME type selects `image`, `voice`, `video` or `file`. */
+  /** The kind of content. Without `asDocument`, a file's MIME type selects `image`, `voice`, `video` or `file`. */
   readonly type: "text" | "image" | "voice" | "video" | "file" | "location" | "data" | "membership" | "deleted";
   /** The text or caption, or empty. It is untrusted: never render it as HTML. */
   readonly text: string;
@@ -529,11 +559,13 @@ export interface Message {
   readonly revision?: number;
   /** When the message was last edited. */
   readonly editTime?: number;
+  /** Set while it shows an edit or a deletion that the server does not have yet. */
+  readonly changePending?: boolean;
   /** When the message disappears, also from the storage. */
   readonly disappearTime?: number;
   /**
    * How far an own message has come. Others' are `sent`. In a group, one member suffices for `delivered` and `read`.
-   * Both also apply to all earlier messages.
+   * Both also apply to all earlier messages, except those that a block has dropped.
    */
   readonly status: "pending" | "sent" | "delivered" | "read" | "failed";
   /** The other users who have read an own message. */

@@ -9,6 +9,7 @@ import {
   PREPARING,
   PROGRESS,
   PUSH,
+  UNSENT_CHANGES,
   UNSENT_REACTIONS,
   UNSENT_READS,
   UNSENT_REQUESTS,
@@ -18,13 +19,18 @@ import type { Observable, Status } from "./types.js";
 
 /** A wait ends when nothing has left the outbox for this long, unless a file is being uploaded. */
 const PATIENCE_MS = 10_000;
-const OTHER_TABLES: string[] = [UNSENT_REACTIONS, UNSENT_READS, UNSENT_REQUESTS];
+const OTHER_TABLES: string[] = [UNSENT_CHANGES, UNSENT_REACTIONS, UNSENT_READS, UNSENT_REQUESTS];
 
-/** Returns the number of messages, reactions and read markers that are waiting, and of the messages that have failed. */
+/** Returns the errors of the messages and changes that have failed. */
+const failures = (store: Store) =>
+  [...store.rows(OUTBOX).values(), ...store.rows(UNSENT_CHANGES).values()].flatMap(({ error }) => error ?? []);
+
+/** Returns the number of messages, changes, reactions and read markers that are waiting, and of those that have failed. */
 export function countUnsent(store: Store): { pending: number; failed: number } {
-  const failed = [...store.rows(OUTBOX).values()].filter(({ error }) => error).length;
-  const messages = new Set([...store.rows(PREPARING).keys(), ...store.rows(OUTBOX).keys()]).size - failed;
-  return { pending: OTHER_TABLES.reduce((sum, table) => sum + store.rows<unknown>(table).size, messages), failed };
+  const failed = failures(store).length;
+  // Two tables can have the same message or edit, under the same ID.
+  const ids = [PREPARING, OUTBOX, ...OTHER_TABLES].flatMap((table) => [...store.rows<unknown>(table).keys()]);
+  return { pending: new Set(ids).size - failed, failed };
 }
 
 export class Unsent {
@@ -44,7 +50,7 @@ export class Unsent {
   }
 
   #failure(known: Set<ErrorRow>): ErrorRow | undefined {
-    return [...this.#store.rows(OUTBOX).values()].find(({ error }) => error && !known.has(error))?.error;
+    return failures(this.#store).find((error) => !known.has(error));
   }
 
   /** Whether anything is pending, including a push token. */

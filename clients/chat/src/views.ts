@@ -1,11 +1,13 @@
 // One tab's observables. A changed row invalidates only those that depend on it.
 
 import { startTimer, type Timer } from "./async.js";
+import { listChanges, shownPrivacy } from "./changes.js";
 import { serverNow } from "./clock.js";
 import { ChatError } from "./errors.js";
 import { listLosses } from "./losses.js";
 import { Derived } from "./observable.js";
 import {
+  type ChangeRow,
   CLOCK_OFFSET,
   CONTACTS,
   CONVERSATIONS,
@@ -27,6 +29,7 @@ import {
   STATUS,
   TYPING,
   UNDECRYPTED,
+  UNSENT_CHANGES,
   UNSENT_REACTIONS,
 } from "./records.js";
 import { Snapshots } from "./snapshots.js";
@@ -87,6 +90,7 @@ export class Views {
   readonly status = new Derived(() => this.#status(), 2);
   readonly account = new Derived(() => this.#account(), 3, this.#demand("account "));
   readonly lostMessages = new Derived(() => listLosses(this.#store), 3);
+  readonly unsentChanges = new Derived(() => listChanges(this.#store), 4);
 
   constructor(store: Store, userId: string, onInterest: (interests: Interest[]) => void) {
     this.#store = store;
@@ -159,6 +163,7 @@ export class Views {
     else if (BY_ENTRY.includes(table)) this.#touchEntry(...parseEntryId(id));
     else if (table === CONVERSATIONS || table === TYPING || table === PLAINTEXT_INDEX) this.#touch(id);
     else if (table === OUTBOX) this.#touch((row as OutboxRow).conversation);
+    else if (table === UNSENT_CHANGES) this.#touchChange(row as ChangeRow);
     else if (table === PROGRESS) this.#touch(this.#store.get(OUTBOX, id)?.conversation);
     else if (table === CONTACTS) this.#touch(`u${id}`);
     else if (table === MEMBERS) this.#members.get(id)?.invalidate();
@@ -167,6 +172,13 @@ export class Views {
     else if (table === CLOCK_OFFSET) for (const muted of this.#muteTimers.keys()) this.#touch(muted);
     else if (table === STATUS || table === FAULTS) this.status.invalidate();
     if (table === CONTACTS || table === PRIVACY) this.account.invalidate();
+  }
+
+  #touchChange(change: ChangeRow): void {
+    this.unsentChanges.invalidate();
+    if (change.type === "block") this.account.invalidate();
+    else if (change.type !== "mute" && change.revision) this.#touchEntry(change.conversation, change.revision);
+    else this.#touch(change.conversation);
   }
 
   #touchEntry(key: string, revision: number): void {
@@ -225,6 +237,6 @@ export class Views {
   #account(): Account {
     const contacts = Array.from(this.#store.rows(CONTACTS), ([userId, name]) => ({ userId, name }));
     contacts.sort((a, b) => (a.userId < b.userId ? -1 : 1));
-    return { contacts, blocked: [], presenceVisibility: "everyone", ...this.#store.get(PRIVACY) };
+    return { contacts, ...shownPrivacy(this.#store) };
   }
 }

@@ -121,9 +121,9 @@ export function rowOf({ revision, message, acceptTime, deleted, reactions }: Ent
   }
   const event = message.event?.event;
   if (event?.case !== "membership") return undefined;
-  const { change, userIds, role } = event.value;
+  const { change, userIds, role, title } = event.value;
   const kind = CHANGES[change - 1];
-  return kind && { ...row, membership: { change: kind, userIds, role: ROLES[role - 1] } };
+  return kind && { ...row, membership: { change: kind, userIds, role: ROLES[role - 1] }, ...(title && { title }) };
 }
 
 /** Returns the `name` of an attachment as the server accepts it. A long one keeps its end, which has the extension. */
@@ -134,10 +134,14 @@ export function named(original: string | undefined): { name?: string } {
   return { name: characters.join("") };
 }
 
+export function checkPayload(bytes: Uint8Array): void {
+  check(bytes.length <= PAYLOAD_BYTES_MAX, `A message can have ${PAYLOAD_BYTES_MAX} bytes. Send more as a file.`);
+}
+
 /** Returns the body of a new message. */
 export function bodyOf(
   messageId: string,
-  { text, file, location, data, replyTo }: Content<Blob>,
+  { text, file, asDocument, location, data, replyTo }: Content<Blob>,
   withFileName: boolean,
 ): Body {
   check(isString(text ?? ""), "`text` must be a string. To send a Blob, pass `{ file }`.");
@@ -148,12 +152,12 @@ export function bodyOf(
   check(!location || isCoordinates(location), "`location` needs `latitude` and `longitude` in degrees.");
   const json = location && JSON.stringify({ latitude: location.latitude, longitude: location.longitude });
   const bytes = data || utf8(json || text || "");
-  check(bytes.length <= PAYLOAD_BYTES_MAX, `A message can have ${PAYLOAD_BYTES_MAX} bytes. Send more as a file.`);
+  checkPayload(bytes);
   const fields = { payload: base64Encode(bytes), replyTo: replyTo ? refOf(replyTo) : undefined };
   if (data) return { contentType: ContentType.OPAQUE, ...fields };
   if (!file) return { contentType: location ? ContentType.LOCATION : ContentType.TEXT, ...fields };
   // Browsers do not get an SVG file inline, because it can contain scripts.
-  const kind = file.type.includes("svg") ? undefined : FILE_TYPES.get(file.type.split("/")[0]!);
+  const kind = asDocument || file.type.includes("svg") ? undefined : FILE_TYPES.get(file.type.split("/")[0]!);
   const media = {
     uri: LOCAL_FILE + messageId,
     mimeType: file.type || "application/octet-stream",

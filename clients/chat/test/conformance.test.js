@@ -89,6 +89,7 @@ function stateOf(chat, { timeline: id }) {
     revision: String(each.revision),
     replyTo: String(each.replyTo?.revision ?? 0),
     deleted: each.type === "deleted",
+    delivered: each.status === "delivered" || each.status === "read",
   }));
   return { conversations, timeline: { ...id, hasOlder: timeline?.hasOlder, messages } };
 }

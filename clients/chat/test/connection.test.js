@@ -1,6 +1,6 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { entry, Gateway, jwt, observed, refusal, START, settle, texts } from "./gateway.js";
+import { DAY, entry, Gateway, jwt, observed, refusal, settle, texts } from "./gateway.js";
 
 /** Returns a `getToken` whose tokens last 100 s by the issuer's clock. */
 function issuer(clockOffsetS = 0) {
@@ -191,12 +191,12 @@ test("a write waits 10 s for a connection", async (t) => {
   const gateway = new Gateway(t);
   gateway.network = "down";
   const { chat, bob } = await gateway.openBob();
-  const refused = assert.rejects(bob.mute(), { reason: "OFFLINE" });
+  const refused = assert.rejects(bob.setDisappearAfter(DAY), { reason: "OFFLINE" });
   await gateway.advance(10_000);
   await refused;
-  const muted = bob.mute(START + 60_000);
+  const changed = bob.setDisappearAfter(DAY);
   await gateway.reconnect(chat);
-  await muted;
+  await changed;
   assert.equal(gateway.requests("UpdateConversationSettings").length, 1);
 });
 

@@ -513,6 +513,25 @@ for (const [name, wait] of Object.entries({
   });
 }
 
+test("an edit made offline outlasts a restart, and is then encrypted", async (t) => {
+  const { gateway, open } = setUp(t);
+  const first = await open();
+  const id = await first.bob.send("old");
+  await settle();
+  gateway.network = "down";
+  await gateway.disconnect();
+  await first.bob.edit(id, "secret");
+  await first.chat.close();
+  gateway.network = "up";
+  gateway.handlers.EditMessage = () => ({ editTime: timestamp(Date.now()) });
+  const { chat, bob } = await open();
+  const payloads = gateway.requests("EditMessage").map(({ payload }) => new TextDecoder().decode(payload));
+  assert.equal(payloads.length, 1);
+  assert.doesNotMatch(payloads[0], /secret/);
+  assert.deepEqual(states(bob), ["secret:encrypted"]);
+  assert.deepEqual(chat.unsentChanges.get(), []);
+});
+
 test("a tab that encrypts sends no plaintext through a leader that does not", async (t) => {
   const { gateway, hooks } = setUp(t);
   installBrowser(t);

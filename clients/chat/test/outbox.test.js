@@ -220,11 +220,6 @@ test("an edit waits for its message to be sent", async (t) => {
   await release();
   await edited;
   assert.deepEqual(texts(bob), ["b"]);
-  gateway.network = "down";
-  await gateway.disconnect();
-  const refused = assert.rejects(bob.edit(await bob.send("c"), "d"), { reason: "OFFLINE" });
-  await gateway.advance(10_000);
-  await refused;
 });
 
 test("an edit cannot empty a text or change another user's, but can remove a caption", async (t) => {

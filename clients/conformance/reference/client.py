@@ -223,13 +223,15 @@ class Client(Connection):
         conversation.unread, conversation.settings = change.conversation.unread_count, change.settings
         conversation.read_revision = max(conversation.read_revision, change.conversation.read_revision)
         conversation.raise_delivered(change.conversation.delivered_revision)
+        conversation.dropped = list(change.conversation.dropped_messages)
         for marker in change.read_markers:
             conversation.raise_marker(marker.user_id, marker.read_revision)
         if change.HasField("group"):
             conversation.group = change.group
         elif change.group_id:
+            title = change.conversation.last_entry.message.event.membership.title
             conversation.group = history.GroupSummary(
-                title=conversation.group.title if conversation.group else ""
+                title=title or (conversation.group.title if conversation.group else "")
             )
             for kept in conversation.entries.values():
                 kept.drop_reactions()

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass, field
 
-from kvraft.v1.history_pb2 import GroupSummary, HistoryEntry
+from kvraft.v1.history_pb2 import DroppedMessages, GroupSummary, HistoryEntry
 from kvraft.v1.message_pb2 import (
     MEMBERSHIP_CHANGE_LEFT,
     MEMBERSHIP_CHANGE_REMOVED,
@@ -63,6 +63,7 @@ class Conversation:
     stale_markers: bool = False
     read_revision: int = 0
     delivered_revision: int = 0
+    dropped: list[DroppedMessages] = field(default_factory=list)
     unread: int = 0
     settings: ConversationSettings = field(default_factory=ConversationSettings)
     group: GroupSummary | None = None

@@ -83,8 +83,19 @@ const ifLoaded =
   (method) =>
   (conversation, id, ...values) =>
     conversation.timeline.get().messages.some((each) => each.id === id)
-      ? conversation[method](id, ...values)
+      ? applied(conversation[method](id, ...values))
       : Promise.reject({ reason: "NOT_LOADED", message: id });
+
+const until = (observable, matches) => new Promise((resolve) => observable.subscribe((each) => matches(each) && resolve()));
+
+/** Resolves when the server has a change that may have been queued. After 10 s more, it rejects with `OFFLINE`. */
+async function applied(call) {
+  await call;
+  const isDone = (changes) => changes.every(({ error }) => error);
+  const timeout = new Promise((_, reject) => setTimeout(reject, 10_000, { reason: "OFFLINE" }).unref());
+  const [failed] = await Promise.race([until(chat.unsentChanges, isDone).then(chat.unsentChanges.get), timeout]);
+  if (failed) throw failed.error;
+}
 
 /** Logs the same user in from a fresh profile, and returns the status at which that settles. */
 async function logIn(_, options) {
@@ -104,7 +115,6 @@ async function suspendTab({ id }, firstText, secondText) {
   const { installBrowser } = await import("../../../clients/chat/test/browser.js");
   await chat.close();
   const [browser, database] = [installBrowser({ after() {} }), await storage.open()];
-  const until = (observable, matches) => new Promise((resolve) => observable.subscribe((each) => matches(each) && resolve()));
   async function openTab(hold) {
     const write = async (changes) => {
       await hold?.(changes);
@@ -141,6 +151,8 @@ const commands = {
   suspendTab,
   edit: ifLoaded("edit"),
   delete: ifLoaded("delete"),
+  mute: (conversation, ...values) => applied(conversation.mute(...values)),
+  unmute: (conversation) => applied(conversation.unmute()),
   token: (_, token) => logins.shift()(token),
   open: (conversation) => void open(conversation),
   view,
@@ -158,7 +170,7 @@ const commands = {
   sendFile: (conversation, { text, content, name, type }) =>
     conversation.send({ text, file: new File([content], name, { type }) }),
   download: async (_, file) => (await chat.download(file)).text(),
-  setBlocked: (_, ...values) => chat.setBlocked(...values),
+  setBlocked: (_, ...values) => applied(chat.setBlocked(...values)),
   setPushToken: (_, token) => chat.setPushToken(token),
   createGroup: async (_, group) => void (await chat.createGroup(group)),
 };

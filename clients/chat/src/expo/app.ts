@@ -29,9 +29,9 @@ export interface ExpoOptions extends Omit<ConnectOptions, "storage" | "appState"
 
 /** What `sendOutbox` has left in the outbox. */
 export interface OutboxReport {
-  /** The messages, reactions and read markers that are still waiting, including messages whose `send` has not resolved. */
+  /** The messages, changes, reactions and read markers that are waiting, including messages whose `send` has not resolved. */
   readonly pending: number;
-  /** The messages that have `failed`. */
+  /** The messages and changes that have failed. */
   readonly failed: number;
   /** The chat's `status.error`. */
   readonly error?: ChatError;
