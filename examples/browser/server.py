@@ -2,13 +2,16 @@
 
     python examples/browser/server.py
 
-`GET /token?user=ann&device=laptop` signs a JWT for any name, without a password. In production this is the
-job of your login service. The page loads the chat SDK from the gateway, and everything else goes there too.
+`POST /login` starts a session for any name, without a password. `GET /token` signs JWTs for it, until
+`POST /logout`. Each takes `?user=ann&device=laptop`. In production this is the job of your login service.
+The page loads the chat SDK from the gateway, and everything else goes there too.
 """
 
 from __future__ import annotations
 
+import hashlib
 import json
+import secrets
 import signal
 import socket
 import subprocess
@@ -17,7 +20,7 @@ import threading
 import time
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager, suppress
-from dataclasses import dataclass
+from dataclasses import asdict, dataclass
 from functools import partial
 from http import HTTPStatus
 from http.server import SimpleHTTPRequestHandler, ThreadingHTTPServer
@@ -35,6 +38,7 @@ PUBLIC = Path(__file__).with_name("public")
 ENCRYPTED_SDK = Path(__file__).parents[1] / "encrypted" / "dist" / "encrypted.js"
 KVRAFT = (sys.executable, "-P", "-m", "kvraft")
 NODES = 3
+LOGIN_LIFETIME_S = 30 * 86_400
 PUSH_CONFIG = """\
 endpoints = "{endpoints}"
 ca_file = "certs/client/ca.pem"
@@ -49,6 +53,53 @@ subject = {contact}
 
 
 @dataclass(frozen=True)
+class Login:
+    """One user's login on one device."""
+
+    user: str
+    device: str
+    time_s: float
+
+
+def cookie_name(user: str, device: str) -> str:
+    """Returns a name for each user and device, so that the tabs of one browser can have different logins."""
+    return f"login-{_digest(json.dumps([user, device]))[:16]}"
+
+
+class Logins:
+    """Stores each login in a file, so that it outlasts a restart. Only the browser has its secret."""
+
+    def __init__(self, directory: Path) -> None:
+        directory.mkdir(parents=True, exist_ok=True)
+        self._directory = directory
+
+    def begin(self, user: str, device: str) -> str:
+        """Stores a new login, and returns its secret."""
+        secret = secrets.token_urlsafe()
+        self._file(secret).write_text(json.dumps(asdict(Login(user, device, time.time()))))
+        return secret
+
+    def find(self, secret: str) -> Login | None:
+        """Returns a login, unless it has ended or expired."""
+        try:
+            login = Login(**json.loads(self._file(secret).read_text()))
+        except FileNotFoundError:
+            return None
+        return login if time.time() < login.time_s + LOGIN_LIFETIME_S else None
+
+    def end(self, secret: str) -> None:
+        """Deletes a login, if it exists."""
+        self._file(secret).unlink(missing_ok=True)
+
+    def _file(self, secret: str) -> Path:
+        return self._directory / _digest(secret)
+
+
+def _digest(text: str) -> str:
+    return hashlib.sha256(text.encode()).hexdigest()
+
+
+@dataclass(frozen=True)
 class Site:
     """The settings of the page."""
 
@@ -56,6 +107,7 @@ class Site:
     """The gateway's origin, or "" if a reverse proxy serves it on the page's."""
     issuer: LocalIssuer | None
     """None for a cluster without auth."""
+    logins: Logins
     lifetime_s: int
     is_encrypted: bool
     push_key: str = ""
@@ -74,7 +126,7 @@ class Site:
 
 
 class Handler(SimpleHTTPRequestHandler):
-    """Serves `public`, `/config.json`, `/sdk.js` and `/token`."""
+    """Serves `public`, `/config.json`, `/sdk.js` and the login service."""
 
     def __init__(self, site: Site, *arguments: Any) -> None:
         self._site = site
@@ -83,8 +135,7 @@ class Handler(SimpleHTTPRequestHandler):
     def do_GET(self) -> None:
         """Responds with the configuration, a token or a file."""
         url = urlsplit(self.path)
-        # Another site could otherwise obtain tokens by pointing its own name at this address.
-        if self.headers.get("Host", "").partition(":")[0] not in ("localhost", "127.0.0.1"):
+        if not self._is_local():
             self.send_error(HTTPStatus.FORBIDDEN, "use http://localhost")
         elif url.path == "/config.json":
             site = self._site
@@ -95,9 +146,29 @@ class Handler(SimpleHTTPRequestHandler):
             gateway, sdk = json.dumps(self._site.gateway), json.dumps(f"{self._site.gateway}/v1/chat.js")
             self._send(f"export * from {sdk};\nexport const gateway = {gateway};\n", "text/javascript")
         elif url.path == "/token":
-            self._send_token(dict(parse_qsl(url.query)))
+            self._send_token()
         else:
             super().do_GET()
+
+    def do_POST(self) -> None:
+        """Begins or ends a login."""
+        path, logins = urlsplit(self.path).path, self._site.logins
+        user, device = self._names()
+        if not self._is_local() or self.headers.get("Sec-Fetch-Site", "same-origin") != "same-origin":
+            self.send_error(HTTPStatus.FORBIDDEN, "only this site's pages can log in or out")
+        elif path == "/logout":
+            logins.end(self._secret())
+            self._send_cookie("", 0)
+        elif path != "/login":
+            self.send_error(HTTPStatus.NOT_FOUND)
+        elif _is_id(user, USER_ID_BYTES_MAX) and _is_id(device, DEVICE_ID_BYTES_MAX):
+            logins.end(self._secret())
+            self._send_cookie(logins.begin(user, device), LOGIN_LIFETIME_S)
+        else:
+            error = (
+                f"Use printable names: up to {USER_ID_BYTES_MAX} bytes, {DEVICE_ID_BYTES_MAX} for devices."
+            )
+            self._send_json({"error": error}, HTTPStatus.BAD_REQUEST)
 
     def translate_path(self, path: str) -> str:
         """Adds the SDK with the MLS hooks to the files of `public`."""
@@ -113,25 +184,47 @@ class Handler(SimpleHTTPRequestHandler):
     def log_request(self, *_: Any) -> None:
         """Keeps the terminal free for the cluster's events. Errors are still logged."""
 
-    def _send_token(self, query: dict[str, str]) -> None:
+    def _is_local(self) -> bool:
+        """Another site could otherwise obtain tokens by pointing its own name at this address."""
+        return self.headers.get("Host", "").partition(":")[0] in ("localhost", "127.0.0.1")
+
+    def _names(self) -> tuple[str, str]:
+        """Returns the user and the device that the request names."""
+        query = dict(parse_qsl(urlsplit(self.path).query))
+        return query.get("user", ""), query.get("device", "")
+
+    def _secret(self) -> str:
+        """Returns the cookie of the login that the request names, or ""."""
+        cookies = [each.strip().partition("=") for each in self.headers.get("Cookie", "").split(";")]
+        return next((value for name, _, value in cookies if name == cookie_name(*self._names())), "")
+
+    def _send_cookie(self, secret: str, lifetime_s: int) -> None:
+        cookie = f"{cookie_name(*self._names())}={secret}; Max-Age={lifetime_s}; HttpOnly; SameSite=Strict"
+        is_https = self.headers.get("Origin", "").startswith("https:")
+        self._send("{}", "application/json", cookie=f"{cookie}; Secure" if is_https else cookie)
+
+    def _send_token(self) -> None:
         issuer, lifetime_s = self._site.issuer, self._site.lifetime_s
-        user, device = query.get("user", ""), query.get("device", "")
-        if not (_is_id(user, USER_ID_BYTES_MAX) and _is_id(device, DEVICE_ID_BYTES_MAX)):
-            error = (
-                f"Use printable names: up to {USER_ID_BYTES_MAX} bytes, {DEVICE_ID_BYTES_MAX} for devices."
-            )
-            self._send_json({"error": error}, HTTPStatus.BAD_REQUEST)
+        login = self._site.logins.find(self._secret())
+        if login is None or (login.user, login.device) != self._names():
+            self._send_json({"error": "Your login has ended."}, HTTPStatus.UNAUTHORIZED)
         elif issuer is None:
             self._send_json({})
         else:
-            token = issuer.mint(user, device_id=device, lifetime_s=lifetime_s)
+            # With the login time, kvraft refuses every later token of a removed device. A token that named
+            # its device could not remove the others.
+            token = issuer.mint(login.user, lifetime_s=lifetime_s, login_s=login.time_s)
             self._send_json({"token": token, "expiresIn": lifetime_s})
 
     def _send_json(self, value: object, status: HTTPStatus = HTTPStatus.OK) -> None:
         self._send(json.dumps(value), "application/json", status)
 
-    def _send(self, text: str, content_type: str, status: HTTPStatus = HTTPStatus.OK) -> None:
+    def _send(
+        self, text: str, content_type: str, status: HTTPStatus = HTTPStatus.OK, cookie: str = ""
+    ) -> None:
         self.send_response(status)
+        if cookie:
+            self.send_header("Set-Cookie", cookie)
         self.send_header("Content-Type", content_type)
         self.end_headers()
         self.wfile.write(text.encode())
@@ -264,9 +357,8 @@ def main(
         key = (
             stack.enter_context(push_worker(write_push_config(data_dir, nodes, push), server)) if push else ""
         )
-        server.RequestHandlerClass = partial(
-            Handler, Site(gateway.rstrip("/"), issuer, lifetime_s, encrypted, key)
-        )
+        site = Site(gateway.rstrip("/"), issuer, Logins(data_dir / "logins"), lifetime_s, encrypted, key)
+        server.RequestHandlerClass = partial(Handler, site)
         click.echo(f"messenger: open {origin} in one tab for each user or device")
         server.serve_forever()
 

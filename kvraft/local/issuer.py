@@ -62,10 +62,16 @@ class LocalIssuer:
         return jwks_of(self._key, _KEY_ID)
 
     def mint(
-        self, user_id: str, *, device_id: str = "", lifetime_s: float = 3_600, issued_s: float | None = None
+        self,
+        user_id: str,
+        *,
+        device_id: str = "",
+        lifetime_s: float = 3_600,
+        issued_s: float | None = None,
+        login_s: float | None = None,
     ) -> str:
         """Returns a JWT for a user, or for one of the user's devices. It is valid for `lifetime_s` from
-        `issued_s` (Unix time; default: now). Raises ValueError."""
+        `issued_s` (Unix time; default: now). `login_s` becomes its `auth_time`. Raises ValueError."""
         if not user_id:
             raise ValueError("the user ID is empty")
         if not 1 <= lifetime_s <= DAY_MS // 1_000:
@@ -80,4 +86,6 @@ class LocalIssuer:
         }
         if device_id:
             claims["dev"] = device_id
+        if login_s is not None:
+            claims["auth_time"] = login_s
         return jwt.encode(claims, self._key, _ALGORITHM, headers={"kid": _KEY_ID})

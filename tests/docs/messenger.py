@@ -85,6 +85,11 @@ class Browser:
         """Returns a page with a profile of its own, as on a separate device."""
         return await (await self.new_profile()).new_page()
 
+    async def close_profiles(self) -> None:
+        for profile in self._chromium.contexts:
+            await profile.close()
+        self.faults.clear()
+
     def _note_violation(self, line: Any) -> None:
         if "Content Security Policy" in line.text:
             self.faults.append(line.text)
@@ -101,6 +106,17 @@ class Device:
         self.received = page.locator(".message:not(.own) .text")
         self.events = page.locator("#messages .event")
         self.titles = page.locator(".conversation .name")
+
+    async def log_in(self, url: str, user: str, device: str = "browser", fragment: str = "") -> Device:
+        """Calls the login service as the form does, and opens the login's page."""
+        query = urlencode({"user": user, "device": device})
+        assert (await self.page.request.post(f"{url.rstrip('/')}/login?{query}")).ok
+        await self.page.goto(f"{url}?{query}{fragment}")
+        return self
+
+    async def is_logged_out(self) -> None:
+        await expect(self.page.get_by_role("button", name="Log in", exact=True)).to_be_visible()
+        await expect(self.page.locator("#app")).to_be_hidden()
 
     async def has_status(self, status: str) -> None:
         await expect(self.page.locator("#status")).to_have_text(status)
@@ -290,9 +306,12 @@ class WebApp:
             await page.route(
                 "**/token?*", lambda route: route.fulfill(json={"token": token, "expiresIn": 3_600})
             )
-        query = {"user": user, "device": device} | ({"transport": transport} if self.release else {})
-        await page.goto(f"{url or self.url}?{urlencode(query)}")
         opened = Device(page)
+        if self.release:
+            query = {"user": user, "device": device, "transport": transport}
+            await page.goto(f"{url or self.url}?{urlencode(query)}")
+        else:
+            await opened.log_in(url or self.url, user, device)
         await opened.has_status("Connected")
         return opened
 

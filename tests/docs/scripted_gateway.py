@@ -42,7 +42,7 @@ class ScriptedGateway:
         await profile.route("**/*", self._serve)
         await profile.route_web_socket("**/*", self._accept)
         page = await profile.new_page()
-        await page.goto(f"{ORIGIN}/?user=ann")
+        await page.goto(f"{ORIGIN}/?user=ann&device=browser")
         return Device(page)
 
     async def deliver(self, sender: str, count: int = 1, reply_to: int = 0) -> str:

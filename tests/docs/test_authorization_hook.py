@@ -43,7 +43,7 @@ def test_only_matched_users_can_write(tmp_path: Path, flags: list[str]) -> None:
             browser = await Browser.launch(stack)
             ann, bob, eve = [Device(await browser.new_page()) for _ in range(3)]
             for user, device in {"bob": bob, "ann": ann, "eve": eve}.items():
-                await device.page.goto(f"http://localhost:{port}/?user={user}")
+                await device.log_in(f"http://localhost:{port}/", user)
                 await device.has_status("Connected")
             await eve.start_chat("bob")
             await eve.say("Spam")

@@ -8,6 +8,7 @@ import os
 import signal
 import time
 from contextlib import AsyncExitStack
+from functools import partial
 from pathlib import Path
 
 import pytest
@@ -120,13 +121,11 @@ def test_secured_chat_survives_failover_refresh_and_restore(tmp_path: Path, rele
                 await chat.check()
                 await chat.see_each_other_online()
                 for page in stolen.values():
-                    await page.has_status("Logged out")
-                    if release:
-                        assert await page.received.all_text_contents() == before_revocation
-                    else:  # the device has deleted what it stored
-                        await expect(page.titles).to_have_count(0)
+                    is_logged_out = partial(page.has_status, "Logged out") if release else page.is_logged_out
+                    await is_logged_out()
+                    assert await page.received.all_text_contents() == (before_revocation if release else [])
                     await page.page.reload()
-                    await page.has_status("Logged out")
+                    await is_logged_out()
                     await expect(page.titles).to_have_count(0)
             assert site.browser.faults == []
 

@@ -84,7 +84,7 @@ class Story:
         self.ann = Device(await self.site.browser.new_page())
         await self.ann.page.goto(self.site.url)
         await expect(self.ann.page.get_by_label("User name").first).to_be_focused()
-        await self.ann.page.keyboard.type("ann\n")
+        await self.ann.page.keyboard.type("ann\n" if self.site.release else "ann\tlaptop\n")
         await self.ann.has_status("Connected")
         self.phone, self.bob, self.cid = await asyncio.gather(
             self.site.open("ann", "sse", "phone"), self.site.open("bob"), self.site.open("cid")
@@ -273,9 +273,13 @@ class Story:
         await self.ann.select(GROUP)
         await self.ann.press("Details")
         await self.ann.press("Remove cid")
+        if not self.site.release:
+            await self.ann.press("Remove member")
         await expect(self.cid.events.last).to_have_text("ann removed you")
         await expect(self.cid.page.locator("#obstacle")).to_contain_text("no longer a member")
         await self.ann.press("Leave group")
+        if not self.site.release:
+            await self.ann.press("Leave")
         await expect(self.bob.events).to_contain_text(["ann removed cid", "ann made you owner", "ann left"])
 
     async def hide_presence(self) -> None:
@@ -399,14 +403,14 @@ def test_one_command_starts_everything(tmp_path: Path) -> None:
     async def main() -> None:
         async with AsyncExitStack() as stack:
             browser = await Browser.launch(stack)
-            device = Device(await browser.new_page())
-            response = await device.page.goto(f"http://localhost:{port}/?user=ann")
+            url = f"http://localhost:{port}/"
+            device = await Device(await browser.new_page()).log_in(url, "ann")
+            response = await device.page.request.get(url)
             assert "default-src 'none'" in response.headers["content-security-policy"]
             await device.start_chat("nobody")
             await device.say("hello")
-            await expect(device.message("hello")).to_contain_text("No such user")
-            other = Device(await browser.new_page())
-            await other.page.goto(f"http://localhost:{port}/?user=nobody")
+            await expect(device.message("hello")).to_contain_text("No such user: nobody.")
+            other = await Device(await browser.new_page()).log_in(url, "nobody")
             await other.has_status("Connected")
             await device.press("Retry")
             await other.has_unread("ann", 1)
@@ -414,9 +418,11 @@ def test_one_command_starts_everything(tmp_path: Path) -> None:
             await other.has_unread("ann", 2)
             assert await device.page.get_by_label("Voice note from ann").evaluate(PLAY)
             duplicate = Device(await browser.new_page())
-            await duplicate.page.goto(f"http://localhost:{port}/?user=a%00b")
+            await duplicate.page.goto(url)
+            await duplicate.page.get_by_label("User name").first.fill("a\u200bb")
+            await duplicate.press("Log in")
             await expect(duplicate.page.locator("#login .error")).to_contain_text("printable")
-            await duplicate.page.goto(other.page.url)
+            await duplicate.log_in(url, "nobody")
             await other.has_status("Opened in another browser")
             await other.press("Use here")
             await duplicate.has_status("Opened in another browser")

@@ -396,7 +396,7 @@ def test_sends_can_be_canceled_and_retried(tmp_path: Path) -> None:
     )
 
 
-async def a_suspension_is_named_and_a_failed_edit_keeps_its_text(scene: Scene) -> None:
+async def a_suspension_is_named_and_an_edit_waits_for_its_end(scene: Scene) -> None:
     ann = scene.ann
     await ann.say("draft")
     await ann.has_receipt("draft", "Read")
@@ -406,32 +406,29 @@ async def a_suspension_is_named_and_a_failed_edit_keeps_its_text(scene: Scene) -
     await expect(ann.page.get_by_role("status")).to_have_text(SUSPENDED)
     await ann.act("draft", "Edit")
     await ann.say("final")
-    await expect(ann.page.locator("#toast")).not_to_be_empty()
-    await expect(ann.page.get_by_label("Message", exact=True)).to_have_value("final")
+    await ann.has_receipt("final", "Sending")
 
     await scene.api("POST", "/v1/users/ann:suspend", {})
     await ann.has_status("Connected")
-    await ann.press("Send")
     await scene.has_only(["final"], ann)
 
 
 async def a_touch_screen_opens_a_conversation_without_its_keyboard(scene: Scene) -> None:
     page = await (await scene.site.browser.new_profile(has_touch=True, viewport=PHONE)).new_page()
-    await page.goto(f"{scene.site.url}?user=bob&device=phone")
-    phone = Device(page)
+    phone = await Device(page).log_in(scene.site.url, "bob", "phone")
     await phone.select("ann")
     await expect(page.get_by_role("log")).to_be_focused()
     await phone.press("Back")
 
     await scene.api("DELETE", "/v1/users/bob/devices/phone")
-    await expect(page.get_by_role("button")).to_have_text(["Log in again"])
+    await phone.is_logged_out()
 
 
 @pytest.mark.release(covered_by="test_a_message_typed_offline_survives_a_reload_and_arrives_once")
 def test_messenger_handles_a_suspension_and_a_touch_screen(tmp_path: Path) -> None:
     play(
         tmp_path,
-        a_suspension_is_named_and_a_failed_edit_keeps_its_text,
+        a_suspension_is_named_and_an_edit_waits_for_its_end,
         a_touch_screen_opens_a_conversation_without_its_keyboard,
     )
 
@@ -481,7 +478,9 @@ async def a_document_has_its_name_and_size(phone: Device, bob: Device) -> None:
     await fits_a_finger(phone)
     for event in ("pointerdown", "contextmenu"):  # a long press
         await phone.page.locator(".document").dispatch_event(event, {"pointerType": "touch"})
-    await expect(phone.dialog.get_by_role("button")).to_have_text([*EMOJI, "Reply", "Delete", "Cancel"])
+    await expect(phone.dialog.get_by_role("button")).to_have_text(
+        [*EMOJI, "Reply", "Download", "Delete", "Cancel"]
+    )
     await phone.page.touchscreen.tap(10, 10)
     await expect(phone.dialog).to_have_count(0)
 
@@ -587,7 +586,7 @@ def test_a_phone_has_space_for_text_and_keeps_drafts_and_documents(tmp_path: Pat
     async def story(scene: Scene) -> None:
         profile = await scene.site.browser.new_profile(has_touch=True, is_mobile=True, viewport=PHONE)
         phone = Device(await profile.new_page())
-        await phone.page.goto(f"{scene.site.url_behind_network}?user=ann&device=phone#peerId=bob")
+        await phone.log_in(scene.site.url_behind_network, "ann", "phone", "#peerId=bob")
         await phone.has_status("Connected")
         await a_tap_or_the_keyboard_opens_a_messages_actions(phone)
         await a_document_has_its_name_and_size(phone, scene.bob)

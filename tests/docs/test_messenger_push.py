@@ -16,7 +16,7 @@ from tests.cluster.support.harness import eventually
 from tests.docs.messenger import SERVER, Device, WebApp, expect
 from tests.docs.web_push import SHOWN, PushService
 from tests.support.settings import push_config
-from tests.unit.push.mocks import Mocks
+from tests.unit.push.mocks import Mocks, unb64
 
 MARKUP = "<img src=x onerror=alert(1)> Grüße"
 
@@ -45,6 +45,42 @@ def run(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, messages: int) -> None:
 
         async def is_offline() -> bool:
             return (await client.push.tokens("bob")).tokens[0].state != "online"
+
+        async def a_mute_and_a_logout_stop_pushes(bob: Device) -> None:
+            """A push for another chat or device shows that the worker has passed each message."""
+
+            def pushed() -> set[str]:
+                return {each.get("messageId") for each in mocks.webpush.delivered[service.token]}
+
+            await bob.choose("Settings", "Notify me on this device")
+            await eventually(has_token, "the page sets its subscription")
+            await bob.select("Ann Lee")
+            await bob.choose("Details", "Mute notifications")
+            await page.goto(f"{site.url}icon.svg")
+            await eventually(is_offline, "the page has disconnected")
+            await client.messages.send("ann", to="bob", text="psst", message_id="muted", keep_history=True)
+            await say("to all", 1_000, group="team")
+            assert "muted" not in pushed()
+
+            witness = mocks.webpush.register(
+                unb64((await (await page.request.get(f"{site.url}config.json")).json())["pushKey"])
+            )
+            await client.sessions.register_device("bob", "tablet")
+            await client.push.set_token("bob", "tablet", witness, provider="webpush")
+            await page.goto(address)
+            await bob.has_status("Connected")
+            await bob.press("Settings")
+            await bob.press("Log out")
+            await bob.is_logged_out()
+            assert [each.device_id for each in (await client.push.tokens("bob")).tokens] == ["tablet"]
+            assert await page.evaluate("navigator.serviceWorker.getRegistrations()") == []
+            await client.messages.send("ann", group="team", text="late", message_id="late", keep_history=True)
+
+            async def has_reached_the_tablet() -> bool:
+                return any(each.get("messageId") == "late" for each in mocks.webpush.delivered[witness])
+
+            await eventually(has_reached_the_tablet, "the other device has its push")
+            assert "late" not in pushed()
 
         mocks = await Mocks(tmp_path, monkeypatch).start(stack)
         cells = await stack.enter_async_context(Cells(tmp_path / "cells", auth=True))
@@ -110,6 +146,8 @@ def run(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, messages: int) -> None:
         await expect(checkbox := bob.dialog.get_by_label("Notify me on this device")).to_be_checked()
         await checkbox.uncheck()
         await eventually(lambda: has_token(False), "the page deletes its subscription")
+        await bob.close_dialog()
+        await a_mute_and_a_logout_stop_pushes(bob)
         assert site.browser.faults == []
 
     async def main() -> None:

@@ -40,6 +40,7 @@ Object.assign($("#file"), { files: files.files }).dispatchEvent(new Event("chang
 SEND_AFTER_A_RESTART = """
 const { gateway } = await (await fetch("config.json")).json();
 const { connect } = await import(`${gateway}/v1/chat.js`);
+await fetch("login?user=USER&device=strict", { method: "POST" });
 const getToken = async () => (await (await fetch("token?user=USER&device=strict")).json()).token ?? "";
 const options = { url: gateway, userId: "USER", deviceId: "strict" };
 if (await getToken()) options.getToken = getToken;
@@ -73,6 +74,10 @@ class Window:
         except BaseException:
             print(self._ask(f"return [{expression}, faults, document.body.innerText]"))
             raise
+
+    def log_in(self, user: str) -> None:
+        self.shows('$("#login").hidden', False)
+        self.run(f'$("#login [name=user]").value = "{user}"; $("#login form").requestSubmit()')
 
     def open_chat(self, peer: str) -> None:
         self.shows('$("#status").textContent', "Connected")
@@ -110,9 +115,11 @@ def url(tmp_path_factory: pytest.TempPathFactory) -> Iterator[str]:
 def test_texts_and_files_are_sent_and_stored(url: str, is_private: bool, tmp_path: Path) -> None:
     ann_id, bob_id = (f"{name}-{int(is_private)}" for name in ("ann", "bob"))
     with (
-        window(f"{url}?user={ann_id}", tmp_path / "ann", is_private=is_private) as ann,
-        window(f"{url}?user={bob_id}", tmp_path / "bob", is_private=is_private) as bob,
+        window(url, tmp_path / "ann", is_private=is_private) as ann,
+        window(url, tmp_path / "bob", is_private=is_private) as bob,
     ):
+        ann.log_in(ann_id)
+        bob.log_in(bob_id)
         ann.open_chat(bob_id)
         bob.open_chat(ann_id)
         # The first Enter confirms the text of an input method, as Safari reports it.

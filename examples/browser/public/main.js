@@ -1,44 +1,72 @@
-// Logs in, connects the chat SDK and starts the views. The query names the user and the device; the fragment
-// names the open conversation, so reloads and the back button work.
+// Connects the chat SDK and starts the views. The query chooses one of this browser's logins; the fragment names
+// the open conversation, so reloads and the back button work.
 
+import { completeLogouts, getToken, isLoggingOut } from "./login.js";
 import { showConnection } from "./ui/connection.js";
 import { showConversation } from "./ui/conversation.js";
+import { setUpDevices } from "./ui/devices.js";
 import { setUpDialogs } from "./ui/dialogs.js";
-import { $, setText } from "./ui/dom.js";
+import { $ } from "./ui/dom.js";
 import { Drafts } from "./ui/drafts.js";
 import { Keys } from "./ui/keys.js";
-import { showLosses } from "./ui/losses.js";
+import { showNotices } from "./ui/notices.js";
 import { setUpNotifications } from "./ui/notifications.js";
+import { showLogin, takeLogoutMessage, watchLogin } from "./ui/session.js";
 import { showSidebar } from "./ui/sidebar.js";
-import { isLoggedOut } from "./ui/text.js";
+import { errorText, isLoggedOut } from "./ui/text.js";
 
-// Replace this with a call to your login service. Without auth, there is no token.
-async function logIn(user, device) {
-  const response = await fetch(`token?${new URLSearchParams({ user, device })}`);
-  const { token, error } = await response.json();
-  if (!response.ok) throw new Error(error);
-  return token;
-}
+const FIRST_ATTEMPT_MS = 2_000;
 
-async function start(userId, deviceId) {
-  const getToken = () => logIn(userId, deviceId);
-  const hasAuth = Boolean(await getToken());
-  const { gateway, encrypted, pushKey } = await (await fetch("config.json")).json();
-  const sdk = await import(encrypted ? "./encrypted.js" : `${gateway}/v1/chat.js`).catch((cause) => {
+async function loadSdk() {
+  const config = await (await fetch("config.json")).json();
+  const sdk = await import(config.encrypted ? "./encrypted.js" : `${config.gateway}/v1/chat.js`).catch((cause) => {
     throw new Error("The gateway did not respond. Reload the page to try again.", { cause });
   });
+  return { ...config, sdk, url: config.gateway || location.origin };
+}
+
+// Resolves when the gateway has accepted or refused the device, or is slow to respond.
+function firstAttempt(chat) {
+  return new Promise((resolve) => {
+    chat.status.subscribe(({ state }) => state !== "connecting" && resolve());
+    setTimeout(resolve, FIRST_ATTEMPT_MS);
+  });
+}
+
+async function start(login) {
+  const { user: userId, device: deviceId } = login;
+  const hasAuth = Boolean(await getToken(login));
+  const { sdk, url, encrypted, pushKey } = await loadSdk();
   const keys = encrypted ? new Keys(userId, deviceId) : undefined;
   const encryption = keys?.encryption(sdk);
   document.body.classList.toggle("encrypted", Boolean(encrypted));
-  const chat = await sdk.connect({ url: gateway || location.origin, userId, deviceId, getToken: hasAuth ? getToken : undefined, encryption });
-  setUpNotifications(chat, deviceId, pushKey);
+  const { promise: loginEnded, resolve: onLoginEnded } = Promise.withResolvers();
+  const refreshToken = () =>
+    getToken(login).catch((error) => {
+      if (error.reason === "LOGIN_ENDED") onLoginEnded(error.message);
+      throw error;
+    });
+  // The user chooses which device makes room for a seventh.
+  const chat = await sdk.connect({ url, userId, deviceId, getToken: hasAuth ? refreshToken : undefined, encryption, replaceIdleDevice: false });
+  const drafts = new Drafts(userId, deviceId);
+  const endNotifications = setUpNotifications(chat, deviceId, pushKey);
+  const logOut = watchLogin(chat, login, async () => {
+    drafts.clear();
+    keys?.clear();
+    await endNotifications?.();
+  });
+  loginEnded.then(logOut);
+  $("#log-out").onclick = () => logOut();
+  // A removed device must not show its chats again.
+  await firstAttempt(chat);
+  if (isLoggingOut(login) || isLoggedOut(chat.status.get())) return;
 
   $("#app").hidden = false;
   showConnection(chat);
-  showLosses(chat);
+  showNotices(chat);
   setUpDialogs(chat, navigate);
+  setUpDevices(chat, deviceId);
   const select = showSidebar(chat, deviceId, navigate);
-  const drafts = new Drafts(userId, deviceId);
   let view;
   const followFragment = () => {
     const { peerId, groupId } = Object.fromEntries(new URLSearchParams(location.hash.slice(1)));
@@ -52,12 +80,6 @@ async function start(userId, deviceId) {
     if (conversation) keys?.show(chat, conversation, view.signal);
   };
   $("#back").onclick = () => navigate({});
-  chat.status.subscribe((status) => {
-    if (!isLoggedOut(status)) return;
-    drafts.clear();
-    keys?.clear();
-    navigate({});
-  });
   addEventListener("hashchange", followFragment);
   followFragment();
 }
@@ -66,14 +88,14 @@ function navigate({ peerId, groupId }) {
   location.hash = new URLSearchParams(groupId ? { groupId } : peerId ? { peerId } : {});
 }
 
-function showLogin(error) {
-  setText($("#login .error"), error?.message ?? "");
-  $("#app").hidden = true;
-  $("#login").hidden = false;
-  $("#login input").focus();
+function startWithoutLogin(message) {
+  showLogin(message);
+  completeLogouts();
+  loadSdk().then(({ sdk, url }) => sdk.resumeLogouts({ url })).catch(console.warn);
 }
 
-const query = new URLSearchParams(location.search);
-const [user, device] = [query.get("user")?.trim(), query.get("device")?.trim() || "browser"];
-if (user) start(user, device).catch(showLogin);
-else showLogin();
+// The Back button can restore a page with its chats from before a logout.
+addEventListener("pageshow", ({ persisted }) => persisted && location.reload());
+const { user, device } = Object.fromEntries(new URLSearchParams(location.search));
+if (!user || !device || isLoggingOut({ user, device })) startWithoutLogin(takeLogoutMessage());
+else start({ user, device }).catch((error) => startWithoutLogin(error.reason === "LOGIN_ENDED" ? "" : errorText(error)));

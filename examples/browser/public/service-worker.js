@@ -1,11 +1,11 @@
 // Keeps one notification for each unread conversation. Its URL names the user and the device.
 
+import { getToken as tokenOf } from "./login.js";
 import { gateway, planNotifications } from "./sdk.js";
 import { summaryText } from "./ui/text.js";
 
-// Replace this with a call to your login service.
-const getToken = async () => (await (await fetch(`token${location.search}`)).json()).token;
-const userId = new URLSearchParams(location.search).get("user");
+const { user: userId, device } = Object.fromEntries(new URLSearchParams(location.search));
+const getToken = () => tokenOf({ user: userId, device });
 
 function bodyOf({ count, groupId, senderName, type, text }) {
   if (!count) return "No new messages";

@@ -30,7 +30,7 @@ export function bubble(chat, conversation, message, signal, actions) {
   let isTouched = false;
   box.onpointerdown = ({ pointerType }) => void (isTouched = pointerType !== "mouse");
   box.onclick = box.oncontextmenu = (event) => {
-    const control = event.target.closest(event.type === "click" ? "a, button, audio, video" : "a, img, video");
+    const control = event.target.closest(event.type === "click" ? "a, button, img, audio, video" : "a, img, video");
     if (more.hidden || !isTouched || control) return;
     event.preventDefault();
     actions.menu(message);
@@ -39,9 +39,10 @@ export function bubble(chat, conversation, message, signal, actions) {
   node.classList.toggle("system", system);
 
   function render() {
-    const { type, text, file, status, readBy, error, encryption, waitingFor } = message;
+    const { type, text, file, readBy, error, encryption, waitingFor, changePending } = message;
+    const status = changePending && message.status !== "failed" ? "pending" : message.status;
     const isDeleted = type === "deleted";
-    fill(body, [type, text, encryption === "undecryptable" && [waitingFor]], () => content(chat, message, () => message.file));
+    fill(body, [type, text, isDeleted && changePending, encryption === "undecryptable" && [waitingFor]], () => content(chat, message, () => message.file));
     showQuote?.(message.replyTo);
     showReactions(message.reactions);
     more.hidden = isDeleted || status === "failed";
@@ -51,17 +52,17 @@ export function bubble(chat, conversation, message, signal, actions) {
     const warning = isPlain ? "not encrypted " : encryption === "outdated" ? "outdated " : "";
     const time = `${warning}${message.editTime && !isDeleted ? "edited " : ""}${clockTime(message.time)}`;
     const end = message.disappearTime;
-    const receipt = isGroup && readBy.length ? `Read by ${listOf(readBy.toSorted())}` : STATUSES[status];
+    const receipt = isGroup && status === "read" ? `Read by ${listOf(readBy.toSorted())}` : STATUSES[status];
     fill(meta, [time, end, receipt, isDeleted], () => [
       end && marker("timer", `Disappears: ${dayName(end)}, ${clockTime(end)}`),
       time,
-      own && !isDeleted && marker(status, receipt, `span.marker.receipt.${status}`),
+      (changePending || (own && !isDeleted)) && marker(status, receipt, `span.marker.receipt.${status}`),
     ]);
     if (!own) return;
 
     const lines = unreadableTexts(message);
     fill(unreadable, lines, () => lines.map((line) => h("p", {}, line)));
-    upload.hidden = !(file && status === "pending");
+    upload.hidden = !(file && message.status === "pending");
     progress.value = message.progress ?? 0;
     const reason = status === "failed" && errorText(error);
     fill(failure, reason, () => (reason ? [h("p", {}, reason), link("Retry", actions.retry), link("Discard", actions.discard)] : []));

@@ -4,6 +4,8 @@ import { $, ask, toast } from "./dom.js";
 import { bindQuote } from "./quote.js";
 import { record } from "./recorder.js";
 
+const TEXT_BYTES_MAX = 65_536;
+
 export class Composer {
   #conversation;
   #drafts;
@@ -43,7 +45,7 @@ export class Composer {
     $("#cancel-reply").onclick = () => this.reply(undefined);
     $("#attach").onclick = () => this.#attach().catch(toast);
     $("#file").onchange = ({ target }) => {
-      for (const file of target.files) this.#send({ file }).catch(toast);
+      for (const file of target.files) this.#send({ file, asDocument: !target.accept }).catch(toast);
       target.value = "";
     };
     $("#record-voice").onclick = () => this.#sendRecording({ video: false }).catch(toast);
@@ -60,7 +62,7 @@ export class Composer {
   // Starts editing a message or, without one, returns to the draft.
   edit(message) {
     if (message) this.#setReply(undefined);
-    this.#show(message);
+    this.#show(message && { id: message.id, text: message.text, original: message.text });
     this.#text.focus();
   }
 
@@ -87,8 +89,9 @@ export class Composer {
   #submit() {
     const text = this.#text.value.trim();
     if (!text) return;
+    if (new Blob([text]).size > TEXT_BYTES_MAX) return toast(new Error("This message is too long. Shorten it, or attach it as a document."));
     if (this.#editing) {
-      this.#saveEdit({ ...this.#editing, text });
+      if (text !== this.#editing.original.trim()) this.#saveEdit({ ...this.#editing, text });
     } else {
       this.#drafts.set(this.#key, "");
       this.#sendText(text);
@@ -101,19 +104,25 @@ export class Composer {
     const replyTo = this.#replyTo;
     this.#send({ text }).catch((error) => {
       toast(error);
-      if (error.reason === "CLOSED") return; // a logout has deleted the drafts
-      this.#drafts.set(this.#key, `${text}\n${this.#drafts.get(this.#key)}`.trim());
-      if (this.#editing) return;
-      this.#setReply(this.#replyTo ?? replyTo);
-      if (!this.#signal.aborted) this.#show(undefined);
+      this.#restoreDraft(text, error, replyTo);
     });
   }
 
-  // A failed edit returns to the text field, unless the user has moved on.
+  #restoreDraft(text, error, replyTo) {
+    if (error.reason === "CLOSED") return; // a logout has deleted the drafts
+    this.#drafts.set(this.#key, `${text}\n${this.#drafts.get(this.#key)}`.trim());
+    if (this.#editing) return;
+    this.#setReply(this.#replyTo ?? replyTo);
+    if (!this.#signal.aborted) this.#show(undefined);
+  }
+
+  // A refused edit returns to the text field or, if the user has moved on, to the draft.
   #saveEdit(message) {
     this.#conversation.edit(message.id, message.text).catch((error) => {
       toast(error);
-      if (!this.#signal.aborted && !this.#editing && !this.#replyTo && !this.#text.value) this.#show(message);
+      const isIdle = !this.#signal.aborted && !this.#editing && !this.#replyTo && !this.#text.value;
+      if (isIdle) this.#show(message);
+      else this.#restoreDraft(message.text, error);
     });
   }
 

@@ -1,8 +1,8 @@
 // The content of a message bubble: text, a photo, a voice note, a video, a document or a location.
 
-import { h, icon, setText, toast } from "./dom.js";
+import { $, ask, h, icon, setText, toast } from "./dom.js";
 import { externalLink, withLinks } from "./links.js";
-import { fileName, sizeText, undecryptedText } from "./text.js";
+import { fileName, savedName, sizeText, undecryptedText } from "./text.js";
 
 const MEDIA_RETRIES = 4;
 const PICTURE_TYPES = /^image\/(png|jpeg|gif|webp|avif)\b/i;
@@ -10,20 +10,45 @@ const BLOB_LIFETIME_MS = 60_000;
 const note = (...children) => h("p.note", {}, ...children);
 
 // `currentFile()` returns the message's file, which changes when its upload completes.
-export function content(chat, { type, text, location, file, senderId, encryption, waitingFor }, currentFile) {
+export function content(chat, { type, text, location, file, senderId, encryption, waitingFor, changePending }, currentFile) {
   if (encryption === "undecryptable") return [note(undecryptedText({ waitingFor }))];
-  if (type === "deleted") return [note("This message was deleted")];
+  if (type === "deleted") return [note(changePending ? "Deleting this message…" : "This message was deleted")];
   if (type === "location") return [location ? locationCard(location) : note("Unreadable location")];
   const paragraph = text && h("p.text", { dir: "auto" }, ...withLinks(text));
   if (type === "text") return [paragraph];
   if (!file) return [note("Unsupported attachment"), paragraph];
   const player = { controls: true, preload: "metadata" };
   const element = {
-    image: () => PICTURE_TYPES.test(file.mimeType) && h("img", { alt: `Photo from ${senderId}` }),
+    image: () => PICTURE_TYPES.test(file.mimeType) && photo(chat, `Photo from ${senderId}`, currentFile),
     voice: () => h("audio", { ...player, ariaLabel: `Voice note from ${senderId}` }),
     video: () => h("video", { ...player, ariaLabel: `Video from ${senderId}`, playsInline: true }),
   }[type]?.();
   return [element ? loading(chat, element, currentFile) : documentCard(chat, currentFile), paragraph];
+}
+
+export async function save(chat, file) {
+  // With the sender's type, the blob could be opened as a page of this origin.
+  const href = URL.createObjectURL(new Blob([await chat.download(file)], { type: "application/octet-stream" }));
+  h("a", { href, download: savedName(file) }).click();
+  setTimeout(() => URL.revokeObjectURL(href), BLOB_LIFETIME_MS);
+}
+
+// A click or Enter shows it at full size.
+function photo(chat, alt, currentFile) {
+  const open = async () => {
+    $("#photo img").replaceWith(h("img", { alt: "Photo at full size", crossOrigin: image.crossOrigin, src: image.src }));
+    const choice = await ask($("#photo"));
+    $("#photo img").removeAttribute("src");
+    if (choice === "save") await save(chat, currentFile());
+  };
+  const onclick = () => open().catch(toast);
+  const onkeydown = (event) => {
+    if (event.key !== "Enter") return;
+    event.preventDefault();
+    onclick();
+  };
+  const image = h("img", { alt, tabIndex: 0, onclick, onkeydown });
+  return image;
 }
 
 function documentCard(chat, currentFile) {
@@ -33,16 +58,10 @@ function documentCard(chat, currentFile) {
     card.ariaBusy = String(isBusy);
     setText(details, isBusy ? `${size} · Downloading…` : size);
   };
-  const save = async () => {
-    // With the sender's type, the blob could be opened as a page of this origin.
-    const href = URL.createObjectURL(new Blob([await chat.download(currentFile())], { type: "application/octet-stream" }));
-    h("a", { href, download: name }).click();
-    setTimeout(() => URL.revokeObjectURL(href), BLOB_LIFETIME_MS);
-  };
   const onclick = () => {
     if (card.ariaBusy === "true") return;
     show(true);
-    save().catch(toast).finally(() => show(false));
+    save(chat, currentFile()).catch(toast).finally(() => show(false));
   };
   const label = h("span", {}, h("strong", { dir: "auto" }, name), details);
   const card = h("button.document", { title: "Download", onclick }, h("span.tile", {}, icon("document")), label);
@@ -57,22 +76,22 @@ function loading(chat, element, currentFile) {
       element.crossOrigin = url.includes("ticket=") ? "use-credentials" : null;
       element.src = url;
     }, element.onerror);
-  const retry = () => {
-    failures = 0;
-    unavailable.replaceWith(element);
-    load();
-  };
-  const unavailable = note("This attachment is not available", h("button.link", { onclick: retry }, "Try again"));
-  // An element does not learn the HTTP status, so it cannot tell a failover from a deleted file.
+  // An element does not learn the HTTP status, so it cannot tell a failover from a format that the browser lacks.
+  // The file is offered as a document until an attempt succeeds.
+  const card = documentCard(chat, currentFile);
+  const holder = h("div", {}, element);
   element.onerror = () => {
+    if (!card.parentNode) holder.replaceChildren(card);
     if (chat.status.get().state === "online") failures++;
-    if (failures <= MEDIA_RETRIES) setTimeout(() => element.isConnected && load(), 500 * 2 ** failures);
-    else element.replaceWith(unavailable);
+    if (failures <= MEDIA_RETRIES) setTimeout(() => holder.isConnected && load(), 500 * 2 ** failures);
   };
   element.classList.add("loading");
-  element.onload = element.onloadedmetadata = () => element.classList.remove("loading");
+  element.onload = element.onloadedmetadata = () => {
+    element.classList.remove("loading");
+    if (card.parentNode) holder.replaceChildren(element);
+  };
   load();
-  return element;
+  return holder;
 }
 
 function locationCard({ latitude, longitude }) {

@@ -1,6 +1,7 @@
 // The right pane: the header, timeline and composer of the open conversation.
 
 import { Composer } from "./composer.js";
+import { save } from "./content.js";
 import { chooseAction, showDetails } from "./dialogs.js";
 import { $, avatar, fill, marker, observe, setText, toast } from "./dom.js";
 import { isOwnReaction, showWhoReacted } from "./reactions.js";
@@ -17,7 +18,7 @@ export function showConversation(chat, conversation, drafts, signal) {
     if (peerId) renderHeader(state, presenceText(value), value.online);
     else renderHeader(state, value.slice(0, NAMES_MAX).map(({ userId }) => userId).join(", "));
   });
-  observe([conversation.state, chat.status, chat.account], signal, (...values) => {
+  observe([conversation.state, chat.status, chat.account, chat.unsentChanges], signal, (...values) => {
     const obstacle = obstacleText(...values);
     setText($("#obstacle"), obstacle);
     $("#obstacle").hidden = !obstacle;
@@ -44,11 +45,12 @@ export function showConversation(chat, conversation, drafts, signal) {
       if (action === "reply") composer.reply(message);
       if (action === "edit") composer.edit(message);
       if (action === "copy") navigator.clipboard.writeText(message.text).catch(toast);
+      if (action === "download") save(chat, message.file).catch(toast);
       if (action === "delete") act(conversation.delete(message.id));
     },
   });
   showDetails(chat, conversation, signal);
-  signal.addEventListener("abort", () => document.querySelectorAll(".menu, #confirm, #reactors").forEach((each) => each.close("")));
+  signal.addEventListener("abort", () => document.querySelectorAll(".menu, #confirm, #photo, #reactors").forEach((each) => each.close("")));
 }
 
 function renderHeader(state, subtitle, isOnline = false) {
@@ -63,10 +65,12 @@ function renderHeader(state, subtitle, isOnline = false) {
 }
 
 // Returns why the user cannot write here, or "".
-function obstacleText({ peerId, groupId, role, adminsOnly }, status, { blocked }) {
+function obstacleText({ peerId, groupId, role, adminsOnly }, status, { blocked }, changes) {
   if (status.state === "stopped" || status.state === "closed") return `${statusText(status)}.`;
   const isCurrent = status.state === "online" || status.state === "offline";
   if (groupId && !role && isCurrent) return "You are no longer a member of this group.";
   if (adminsOnly && role === "member") return "Only admins can send messages to this group.";
-  return blocked.includes(peerId) ? `You have blocked ${peerId}.` : "";
+  if (!blocked.includes(peerId)) return "";
+  const isPending = changes.some(({ type, conversation, error }) => type === "block" && conversation.peerId === peerId && !error);
+  return isPending ? `Blocking ${peerId}…` : `You have blocked ${peerId}.`;
 }

@@ -1,24 +1,18 @@
 // The dialogs: new chat, new group, conversation details, settings and the menus.
 
-import { $, ask, avatar, fill, h, iconButton, keyedList, observe, setText } from "./dom.js";
+import { $, ask, avatar, confirm, fill, h, iconButton, keyedList, observe, openDialog, setText, toast } from "./dom.js";
 import { isOwnReaction } from "./reactions.js";
-import { durationText, errorText, presenceText, summaryText } from "./text.js";
+import { durationText, errorText, groupTitle, presenceText, summaryText, userName } from "./text.js";
 
 const EMOJI = ["👍", "❤️", "😂", "😮", "😢", "🙏"];
 const LIFETIMES_MS = [0, 30_000, 300_000, 3_600_000, 86_400_000, 604_800_000];
 
-const namesIn = (input) => [...new Set(input.value.split(",").map((name) => name.trim()))].filter(Boolean);
+const namesIn = (input) => [...new Set(input.value.split(",").map((name) => name.trim()))].filter(Boolean).map(userName);
 const isBusy = (dialog) => dialog.ariaBusy === "true";
 
 export function setUpDialogs(chat, navigate) {
   for (const button of document.querySelectorAll("[data-opens]")) {
-    button.onclick = () => {
-      const dialog = $(button.dataset.opens);
-      dialog.querySelector("form")?.reset();
-      setText(dialog.querySelector(".error"), "");
-      dialog.showModal();
-      dialog.dispatchEvent(new Event("settled"));
-    };
+    button.onclick = () => openDialog($(button.dataset.opens));
   }
   for (const button of document.querySelectorAll("[data-closes]")) {
     button.onclick = () => button.closest("dialog").close();
@@ -27,20 +21,17 @@ export function setUpDialogs(chat, navigate) {
     menu.addEventListener("click", ({ target }) => target === menu && menu.close()); // the backdrop
   }
   onSubmit("#new-chat", async ({ peer }) => {
-    const peerId = peer.value.trim();
-    // This validates the name. Offline, an invalid one makes the first message fail instead.
-    if (chat.status.get().state === "online") await chat.call("GetPresence", { viewerId: chat.userId, userIds: [peerId] });
+    const peerId = userName(peer.value);
     $("#new-chat").close();
     navigate({ peerId });
   });
   onSubmit("#new-group", async ({ title, members }) => {
     const memberIds = namesIn(members).filter((userId) => userId !== chat.userId);
-    const { id } = await chat.createGroup({ title: title.value.trim(), memberIds });
+    const { id } = await chat.createGroup({ title: groupTitle(title.value), memberIds });
     $("#new-group").close();
     navigate(id);
   });
   $("#visibility").onchange = ({ target }) => attempt($("#settings"), () => chat.setPresenceVisibility(target.value));
-  $("#log-out").onclick = () => attempt($("#settings"), () => chat.logout().then(() => leaveWhenLoggedOut(chat)));
   const render = () => {
     if (isBusy($("#settings"))) return;
     for (const radio of $("#visibility").elements) radio.checked = radio.value === chat.account.get().presenceVisibility;
@@ -58,10 +49,19 @@ export function showDetails(chat, conversation, signal) {
   onChange("#disappear-after", ({ value }) => conversation.setDisappearAfter(Number(value) || undefined));
   onChange("#is-contact", ({ checked }) => (checked ? chat.setContact(peerId) : chat.removeContact(peerId)));
   onChange("#is-blocked", ({ checked }) => chat.setBlocked(peerId, checked));
-  onSubmit("#details", ({ members }) => conversation.addMembers(namesIn(members)));
-  $("#leave").onclick = () => attempt(dialog, () => conversation.leave().then(() => dialog.close()));
+  onSubmit("#details", async ({ members }) => {
+    if (!namesIn(members).length) throw new Error("Enter a user name.");
+    await conversation.addMembers(namesIn(members));
+  });
+  $("#leave").onclick = async () => {
+    if (await confirm("Leave this group?", "Only an admin can add you again.", "Leave"))
+      await attempt(dialog, () => conversation.leave().then(() => dialog.close()));
+  };
 
-  const remove = (userId) => attempt(dialog, () => conversation.removeMembers([userId]));
+  const remove = async (userId) => {
+    if (await confirm(`Remove ${userId}?`, "They get no further messages of this group.", "Remove member"))
+      await attempt(dialog, () => conversation.removeMembers([userId]));
+  };
   const renderMembers = keyedList($("#members"), signal, (member, signal) => memberRow(chat, member, signal, remove));
   const render = () => {
     if (!dialog.open) return renderMembers([]); // each row watches a user's presence
@@ -104,18 +104,19 @@ function memberRow(chat, { userId, role, canRemove }, signal, remove) {
   return { node: h("li", {}, picture, h("span", {}, h("bdi", {}, userId), details), button) };
 }
 
-// Resolves with an `action`: "react" with a `value`, "reply", "edit", "copy", "reactors", "delete", or none.
+// Resolves with an `action`: "react" with a `value`, "reply", "edit", "copy", "download", "reactors", "delete", or none.
 export async function chooseAction(message, { canReply, canReact }) {
   const isOwn = message.own && !message.system;
   const emoji = (value) => h("button", { value, ariaPressed: String(isOwnReaction(message, value)) }, value);
   $("#emoji").replaceChildren(...(canReact ? EMOJI.map(emoji) : []));
   setText($("#actions .preview"), summaryText(message));
-  const offers = { reply: canReply, edit: isOwn && message.type === "text", copy: message.text, reactors: message.reactionCount, delete: isOwn };
+  const offers = { reply: canReply, edit: isOwn && message.type === "text", copy: message.text, download: message.file, reactors: message.reactionCount, delete: isOwn };
   for (const [name, isOffered] of Object.entries(offers)) $(`#actions [value=${name}]`).hidden = !isOffered;
   const action = await ask($("#actions"));
   setText($("#actions .preview"), "");
   if (EMOJI.includes(action)) return { action: "react", value: action };
-  return action === "delete" && (await ask($("#confirm"))) !== "delete" ? {} : { action };
+  if (action !== "delete") return { action };
+  return (await confirm("Delete this message?", "It is removed for everyone in the conversation.", "Delete for everyone")) ? { action } : {};
 }
 
 function onSubmit(selector, action) {
@@ -127,7 +128,7 @@ function onSubmit(selector, action) {
   };
 }
 
-// Runs an action and shows its failure in the dialog, which then dispatches "settled".
+// Runs an action and shows its failure in the dialog, or in a toast once that is closed. The dialog then dispatches "settled".
 const pending = new Map(); // dialog -> the number of running actions
 export async function attempt(dialog, action) {
   const count = (change) => {
@@ -136,15 +137,12 @@ export async function attempt(dialog, action) {
   };
   count(1);
   setText(dialog.querySelector(".error"), "");
-  await action().catch((error) => setText(dialog.querySelector(".error"), errorText(error)));
+  try {
+    await action();
+  } catch (error) {
+    if (dialog.open) setText(dialog.querySelector(".error"), errorText(error));
+    else toast(error);
+  }
   count(-1);
   dialog.dispatchEvent(new Event("settled"));
-}
-
-/** The SDK completes a logout only while the page is open. */
-function leaveWhenLoggedOut(chat) {
-  $("#settings").close();
-  chat.status.subscribe(({ error }) => {
-    if (!error?.reason.startsWith("LOGOUT_")) location.assign(location.pathname);
-  });
 }

@@ -63,7 +63,7 @@ export function toast(error) {
 export function observe(observables, signal, render) {
   for (const observable of observables) {
     const unsubscribe = observable.subscribe(() => render(...observables.map((each) => each.get())));
-    signal.addEventListener("abort", unsubscribe);
+    signal?.addEventListener("abort", unsubscribe);
   }
 }
 
@@ -94,6 +94,21 @@ export function ask(dialog) {
     };
     dialog.onclose = () => dialog.open || resolve(dialog.returnValue);
   });
+}
+
+// Resolves with whether the user confirms an action that cannot be undone.
+export async function confirm(question, consequence, action) {
+  setText($("#confirm h2"), question);
+  setText($("#confirm .hint"), consequence);
+  setText($("#confirm .danger"), action);
+  return (await ask($("#confirm"))) === "confirm";
+}
+
+export function openDialog(dialog) {
+  dialog.querySelector("form")?.reset();
+  setText(dialog.querySelector(".error"), "");
+  dialog.showModal();
+  for (const type of ["opened", "settled"]) dialog.dispatchEvent(new Event(type));
 }
 
 // Returns a function that shows items as the children of `parent`. Each new `item.key` calls `create(item, signal)`,

@@ -2,11 +2,11 @@
 
 import { attempt } from "./dialogs.js";
 import { $, toast } from "./dom.js";
-import { isLoggedOut } from "./text.js";
 
 // The Content Security Policy requires a policy for the URL of a script.
 const policy = globalThis.trustedTypes?.createPolicy("service-worker", { createScriptURL: (url) => url });
 
+// Returns a function that ends the subscription, if the page offers notifications.
 export function setUpNotifications(chat, deviceId, applicationServerKey) {
   if (!applicationServerKey || !globalThis.PushManager) return;
   const checkbox = $("#notifications input");
@@ -46,7 +46,6 @@ export function setUpNotifications(chat, deviceId, applicationServerKey) {
     checkbox.checked = isSet ? isOn : !isOn;
     checkbox.disabled = false;
   };
-  chat.status.subscribe((status) => isLoggedOut(status) && unsubscribe().catch(toast));
   // An open page gets no pushes, so it has the notifications updated itself. The delay lets a read marker reach the server.
   let timer;
   const update = async () => (await find())?.active?.postMessage(document.visibilityState);
@@ -63,4 +62,5 @@ export function setUpNotifications(chat, deviceId, applicationServerKey) {
       return checkbox.checked && subscribe();
     })
     .catch(toast);
+  return unsubscribe;
 }

@@ -9,6 +9,7 @@ const KINDS = {
   data: "Attachment",
   deleted: "Message deleted",
 };
+const CHANGES = { edit: "edit", delete: "deletion", mute: "mute", unmute: "unmute", block: "block", unblock: "unblock" };
 const STATES = {
   connecting: "Connecting…",
   synchronizing: "Updating…",
@@ -18,7 +19,25 @@ const STATES = {
 };
 const UNITS_MS = { week: 604_800_000, day: 86_400_000, hour: 3_600_000, minute: 60_000, second: 1_000 };
 const ERRORS = {
-  USER_NOT_FOUND: "No such user. They need to log in once first.",
+  USER_SUSPENDED: "Your account is suspended.",
+  INVALID_ARGUMENT: "That input is not valid.",
+  FORBIDDEN: "You are not allowed to do that.",
+  RATE_LIMITED: "You are doing that too often. Wait a moment.",
+  NOT_ADMIN: "Only an admin of this group can do that.",
+  GROUP_NOT_FOUND: "This group no longer exists.",
+  GROUP_FULL: "This group is full.",
+  TOO_MANY_GROUPS: "A user is in too many groups.",
+  TOO_MANY_BLOCKED: "You have blocked too many users.",
+  TOO_MANY_CONTACTS: "You have too many contacts.",
+  TOO_MANY_REACTIONS: "This conversation has too many reactions.",
+  DEVICE_NOT_FOUND: "This device was removed.",
+  LAST_DEVICE: "Your last device cannot be removed.",
+  MESSAGE_LOST: "The server has lost this message.",
+  SEND_EXPIRED: "The message could not be sent within a day.",
+  ENCRYPTION_FAILED: "This device cannot encrypt that.",
+  MEDIA_NOT_FOUND: "The file is no longer available.",
+  FILE_UNAVAILABLE: "The file cannot be read.",
+  UPLOAD_FAILED: "The file could not be uploaded.",
   NOT_MEMBER: "You are not a member of this group.",
   MESSAGE_NOT_FOUND: "The message is no longer available.",
   QUEUE_FULL: "The recipient has too many undelivered messages.",
@@ -48,12 +67,54 @@ const UNREADABLE = {
 };
 
 export const listOf = (names) => new Intl.ListFormat("en").format(names);
-export const errorText = (error) => ERRORS[error.reason] ?? error.message;
 export const clockTime = new Intl.DateTimeFormat([], { hour: "numeric", minute: "2-digit" }).format;
 const dateText = new Intl.DateTimeFormat([], { dateStyle: "medium" }).format;
 
+// The SDK's messages are for developers, so each reason has a text here.
+export function errorText({ reason, message, metadata }) {
+  if (!reason || reason === "HOOK_REFUSED") return message; // from this page, the browser or your back end
+  if (reason !== "USER_NOT_FOUND") {
+    const unknown = metadata?.applied === "unknown" ? "That may not have worked. Check, and try again." : "That did not work. Try again later.";
+    return ERRORS[reason] ?? unknown;
+  }
+  const name = /^(["'])(.*)\1: /.exec(message)?.[2];
+  return `No such user${name ? `: ${name}` : ""}. They need to log in once first.`;
+}
+
+// Returns a name without its outer spaces. It throws if the name is invisible or too long, and never shortens it.
+function checkedName(text, what, bytesMax) {
+  const name = text.trim();
+  if (!/[^\s\p{C}\p{Default_Ignorable_Code_Point}]/u.test(name)) throw new Error(`Enter a ${what}.`);
+  if (/\p{Cc}/u.test(name)) throw new Error(`A ${what} can have only printable characters.`);
+  if (new Blob([name]).size > bytesMax) throw new Error(`That ${what} is too long.`);
+  return name;
+}
+
+export const userName = (text) => checkedName(text, "user name", 64);
+export const deviceName = (text) => checkedName(text, "device name", 64);
+export const groupTitle = (text) => checkedName(text, "title", 256);
+
+export const lossText = ({ count }) => `${count === 1 ? "a message" : `up to ${count} messages`} did not reach this device.`;
+
+// A failed edit shows its text, which exists nowhere else.
+export function changeText({ type, text, error }) {
+  if (!error) return `your ${CHANGES[type]} is not sent yet.`;
+  return `your ${CHANGES[type]} has failed. ${errorText(error)}${text ? ` You wrote: ${text}` : ""}`;
+}
+
+export function deviceText({ connected, lastSeenTime }) {
+  if (connected) return "Connected";
+  return lastSeenTime ? `Last seen: ${dayName(lastSeenTime)}, ${clockTime(lastSeenTime)}` : "Not connected";
+}
+
 // Invisible characters could disguise a file's extension.
 export const fileName = (file) => file?.name?.replace(/[\p{Cc}\p{Bidi_Control}]/gu, "") || KINDS.file;
+
+// A recording has no name, so its type supplies the extension.
+export function savedName(file) {
+  const extension = /^(?:image|audio|video)\/(png|jpeg|gif|webp|avif|webm|ogg|mp4)\b/.exec(file.mimeType)?.[1];
+  return file.name || !extension ? fileName(file) : `attachment.${extension}`;
+}
 
 export function sizeText(bytes) {
   const units = ["byte", "kilobyte", "megabyte", "gigabyte"];
@@ -89,7 +150,6 @@ export function statusText(status) {
 }
 
 export function bannerText(status) {
-  if (status.error?.reason.startsWith("LOGOUT_")) return errorText(status.error);
   if (status.state !== "offline") return statusText(status);
   return `${statusText(status)}. Messages are sent when ${isSuspended(status) ? "the suspension ends" : "you reconnect"}.`;
 }
