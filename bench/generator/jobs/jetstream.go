@@ -60,19 +60,20 @@ func (q *jetStreamQueue) send(ctx context.Context, id string, payload []byte) er
 	return err
 }
 
+// work uses Messages, which the library's manual advises for work queues instead of Fetch.
 func (q *jetStreamQueue) work(_ context.Context, run func() bool) error {
+	jobs, err := q.consumer.Messages(jetstream.PullMaxMessages(q.batch))
+	if err != nil {
+		return err
+	}
+	defer jobs.Stop()
 	for {
-		batch, err := q.consumer.Fetch(q.batch, jetstream.FetchMaxWait(5*time.Second))
-		if err != nil {
+		job, err := jobs.Next()
+		if err != nil || !run() {
 			return err
 		}
-		for job := range batch.Messages() {
-			if !run() {
-				return nil
-			}
-			if err := job.Ack(); err != nil {
-				return err
-			}
+		if err := job.Ack(); err != nil {
+			return err
 		}
 	}
 }
