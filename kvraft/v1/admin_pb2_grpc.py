@@ -168,8 +168,9 @@ class AdminServiceServicer:
 
     def LookupMessage(self, request, context):
         """Reports what happened to a message for each device of a recipient, without its content. If an ID
-        was used repeatedly, it reports the latest message. Writes an audit entry. An unknown user returns
-        NOT_FOUND with reason USER_NOT_FOUND.
+        was used repeatedly, it reports the latest message. A job that is over 24 hours old and behind 10,000
+        others has an unknown outcome. Writes an audit entry. An unknown user returns NOT_FOUND with reason
+        USER_NOT_FOUND.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')

@@ -84,8 +84,9 @@ type AdminServiceClient interface {
 	// reason USER_NOT_FOUND.
 	GetUserStatus(ctx context.Context, in *GetUserStatusRequest, opts ...grpc.CallOption) (*GetUserStatusResponse, error)
 	// Reports what happened to a message for each device of a recipient, without its content. If an ID
-	// was used repeatedly, it reports the latest message. Writes an audit entry. An unknown user returns
-	// NOT_FOUND with reason USER_NOT_FOUND.
+	// was used repeatedly, it reports the latest message. A job that is over 24 hours old and behind 10,000
+	// others has an unknown outcome. Writes an audit entry. An unknown user returns NOT_FOUND with reason
+	// USER_NOT_FOUND.
 	LookupMessage(ctx context.Context, in *LookupMessageRequest, opts ...grpc.CallOption) (*LookupMessageResponse, error)
 	// Returns the last 20 cases in 7 days in which a message skipped a queue of the user or left it
 	// unacknowledged, other than by a collapse key. It identifies no sender or message. An unknown user
@@ -333,8 +334,9 @@ type AdminServiceServer interface {
 	// reason USER_NOT_FOUND.
 	GetUserStatus(context.Context, *GetUserStatusRequest) (*GetUserStatusResponse, error)
 	// Reports what happened to a message for each device of a recipient, without its content. If an ID
-	// was used repeatedly, it reports the latest message. Writes an audit entry. An unknown user returns
-	// NOT_FOUND with reason USER_NOT_FOUND.
+	// was used repeatedly, it reports the latest message. A job that is over 24 hours old and behind 10,000
+	// others has an unknown outcome. Writes an audit entry. An unknown user returns NOT_FOUND with reason
+	// USER_NOT_FOUND.
 	LookupMessage(context.Context, *LookupMessageRequest) (*LookupMessageResponse, error)
 	// Returns the last 20 cases in 7 days in which a message skipped a queue of the user or left it
 	// unacknowledged, other than by a collapse key. It identifies no sender or message. An unknown user

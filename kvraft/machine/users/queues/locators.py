@@ -78,6 +78,18 @@ def queued(
     yield from late(state, queue_key, revision)
 
 
+def accepted_until(
+    state: StateReader, queue_key: bytes, queue: QueueRow, time_ms: int
+) -> Iterator[tuple[bytes, bytes]]:
+    """Yields the rows of the queued entries that can have been accepted by a time, some of them twice."""
+    for row_key, row in state.scan(*keys.entry_range(queue_key, queue.ack_floor + 1)):
+        entry = decode_entry(row)
+        if entry.accept_ms > time_ms and entry.locator == entry.revision:
+            break
+        yield row_key, row
+    yield from _entries(state, queue_key, LATE)
+
+
 def scheduled(
     state: StateReader, queue_key: bytes, prefix: bytes, revision: int = 0
 ) -> Iterator[tuple[bytes, bytes]]:

@@ -7,9 +7,10 @@ that is complete since then. Whatever cannot be established is reported as unkno
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Iterator
 from dataclasses import dataclass, field
 from heapq import nlargest
+from itertools import islice
 
 from kvraft.api.limits import AHEAD_MS_MAX, OUTCOMES_KEPT_MS, REMEMBERED_MS
 from kvraft.api.shards import shard_of
@@ -24,7 +25,7 @@ from kvraft.machine.users.groups import departures
 from kvraft.machine.users.history import conversation_rows
 from kvraft.machine.users.messages import deduplication
 from kvraft.machine.users.queues import locators, outcomes, queue_quotas, queue_rows, queues
-from kvraft.machine.users.queues.queue_rows import EntryRow
+from kvraft.machine.users.queues.queue_rows import EntryRow, QueueRow
 from kvraft.rpc.users.user_service import NextSlice, user_of
 from kvraft.storage.interfaces import StateReader
 from kvraft.v1 import admin_pb2, message_pb2, session_pb2
@@ -145,13 +146,16 @@ class Lookup:
     ) -> None:
         self._view, self._request, self._clock_ms, self._next_slice = view, request, clock_ms, next_slice
         self._rows = self._bytes = 0
+        self._since_ms = 0
+        self._unsearched: set[str] = set()
+        """The devices with more old jobs than a lookup reads."""
         self._restore_ms = _restore_ms(view, request.user_id)
         self._may_be_late = bool(request.group_id) and placement.table(view) is not None
         """Whether the message may come from another cell, with a delay and by another clock."""
 
     async def explain(self, send: Send | None, since_ms: int) -> LookupMessageResponse:
         """Returns the response, without a header. Raises RequestError (USER_NOT_FOUND)."""
-        view, request = self._view, self._request
+        view, request, self._since_ms = self._view, self._request, since_ms
         devices = {each.device_id: each for each in user_of(view, request.user_id).devices}
         if send and revocations.is_erased_since(view, request.user_id, send.accept_ms, send.revision):
             send = None  # it went to the previous owner of the ID
@@ -165,7 +169,9 @@ class Lookup:
             described = response.devices.add(device_id=device_id, outcome=admin_pb2.MESSAGE_OUTCOME_NOT_FOUND)
             described.connected = view.get(keys.session_key(request.user_id, device_id)) is not None
             described.queue_full = self._is_full(device_id)
-            if send is not None:
+            if device_id in self._unsearched and not evidence[device_id]:
+                described.outcome = _UNKNOWN
+            elif send is not None:
                 self._describe(described, device, send, evidence[device_id])
         for device_id in send.results if send else ():
             if device_id not in devices:
@@ -211,10 +217,7 @@ class Lookup:
         queue = queues.find_by_key(view, key)
         queued = keys.entry_range(key, queue.ack_floor + 1)
         for bounds in (queued, keys.scheduled_range(key), keys.dead_letter_range(key)):
-            if send is not None and bounds == queued:
-                rows = locators.queued(view, key, queue, send.revision)
-            else:
-                rows = view.scan(*bounds)
+            rows = self._candidates(device, queue, send) if bounds == queued else view.scan(*bounds)
             for row_key, row in rows:
                 entry = EntryRow.decode(row)
                 await self._pace(entry.size_bytes)
@@ -238,6 +241,22 @@ class Lookup:
                 else:
                     attempts = queue.attempts if seq == queue.suspect_seq else entry.failures
                     yield _Evidence(*accepted, outcomes.QUEUED, 0, seq, attempts)
+
+    def _candidates(
+        self, device: Device, queue: QueueRow, send: Send | None
+    ) -> Iterator[tuple[bytes, bytes]]:
+        """Yields the rows of the queued entries that may be the message. Without its deduplication record,
+        that takes a scan, which is limited to the length of a queue without jobs."""
+        view, key = self._view, keys.queue_key(*device)
+        if send is not None:
+            yield from locators.queued(view, key, queue, send.revision)
+        elif not queue_quotas.has_large_backlog(queue):
+            yield from view.scan(*keys.entry_range(key, queue.ack_floor + 1))
+        else:
+            rows = locators.accepted_until(view, key, queue, self._since_ms + CLOCK_MARGIN_MS)
+            yield from islice(rows, queues.MESSAGES_MAX)
+            if next(rows, None) is not None:
+                self._unsearched.add(device[1])
 
     def _describe(
         self, described: DeviceOutcome, device: session_pb2.Device, send: Send, evidence: list[_Evidence]
