@@ -70,7 +70,7 @@ from kvraft.machine.users.core import calendar_time, erasing, owned_keys, policy
 from kvraft.machine.users.core.owned_keys import OwnerRows
 from kvraft.machine.users.core.registry import Steps
 from kvraft.machine.users.core.space import Touched, UserSpace
-from kvraft.machine.users.messages import acknowledgements, read_markers, sends
+from kvraft.machine.users.messages import acknowledgements, leasing, read_markers, sends
 from kvraft.machine.users.queues import outcomes
 from kvraft.machine.work import COMMAND_WORK_MAX, ENDLESS, KEPT_BYTES_MAX
 from kvraft.storage import row_access
@@ -324,7 +324,7 @@ class Machine:
             return known
         done = self._dispatch(scanned, command, term)
         answer = done if isinstance(done, Answer) else (yield from done)
-        if _has_failed(answer, Reason.ERASURE_IN_PROGRESS) or _is_empty_lease(answer):
+        if _has_failed(answer, Reason.ERASURE_IN_PROGRESS) or leasing.is_empty(command, answer):
             return answer
         is_of_owner = owned_keys.are_named(command, scanned)
         if command.client_id:
@@ -464,7 +464,7 @@ class Machine:
         done = self._execute_owned(command, term)
         answer = done if isinstance(done, Answer) else (yield from done)
         is_refused = _has_failed(answer, Reason.SHARD_MOVING, Reason.ERASURE_IN_PROGRESS)
-        if not (is_refused or _is_empty_lease(answer)):
+        if not (is_refused or leasing.is_empty(command, answer)):
             record.remember(answer)
         return answer
 
@@ -663,14 +663,6 @@ class Machine:
 def _has_failed(answer: Answer, *reasons: Reason) -> bool:
     """Tests for refusals that are not stored, because a retry with the same ID can succeed."""
     return isinstance(answer.result, Failed) and answer.result.reason in reasons
-
-
-def _is_empty_lease(answer: Answer) -> bool:
-    """Tests for a lease without messages. It is not stored, because a long poll repeats it with one ID."""
-    result = answer.result
-    if not isinstance(result, UserDataResult) or result.kind != "lease_messages":
-        return False
-    return not getattr(result.response, "seqs", None)
 
 
 def _decode_batch(data: bytes) -> command_pb2.CommandBatch | None:

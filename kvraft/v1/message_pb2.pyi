@@ -851,7 +851,7 @@ class AcknowledgeMessagesResponse(_message.Message):
     def __init__(self, header: _Optional[_Union[_common_pb2.ResponseHeader, _Mapping]] = ..., acknowledged: _Optional[int] = ..., ack_floor: _Optional[int] = ..., dead: _Optional[int] = ..., lost_seqs: _Optional[_Iterable[int]] = ...) -> None: ...
 
 class Queue(_message.Message):
-    __slots__ = ("user_id", "device_id", "next_seq", "ack_floor", "live", "live_bytes", "acked", "expired", "collapsed", "dead", "purged", "scheduled", "dead_letters", "attempts", "skipped", "dropped")
+    __slots__ = ("user_id", "device_id", "next_seq", "ack_floor", "live", "live_bytes", "acked", "expired", "collapsed", "dead", "purged", "scheduled", "dead_letters", "attempts", "skipped", "dropped", "jobs", "job_bytes")
     USER_ID_FIELD_NUMBER: _ClassVar[int]
     DEVICE_ID_FIELD_NUMBER: _ClassVar[int]
     NEXT_SEQ_FIELD_NUMBER: _ClassVar[int]
@@ -868,6 +868,8 @@ class Queue(_message.Message):
     ATTEMPTS_FIELD_NUMBER: _ClassVar[int]
     SKIPPED_FIELD_NUMBER: _ClassVar[int]
     DROPPED_FIELD_NUMBER: _ClassVar[int]
+    JOBS_FIELD_NUMBER: _ClassVar[int]
+    JOB_BYTES_FIELD_NUMBER: _ClassVar[int]
     user_id: str
     device_id: str
     next_seq: int
@@ -884,7 +886,9 @@ class Queue(_message.Message):
     attempts: int
     skipped: int
     dropped: int
-    def __init__(self, user_id: _Optional[str] = ..., device_id: _Optional[str] = ..., next_seq: _Optional[int] = ..., ack_floor: _Optional[int] = ..., live: _Optional[int] = ..., live_bytes: _Optional[int] = ..., acked: _Optional[int] = ..., expired: _Optional[int] = ..., collapsed: _Optional[int] = ..., dead: _Optional[int] = ..., purged: _Optional[int] = ..., scheduled: _Optional[int] = ..., dead_letters: _Optional[int] = ..., attempts: _Optional[int] = ..., skipped: _Optional[int] = ..., dropped: _Optional[int] = ...) -> None: ...
+    jobs: int
+    job_bytes: int
+    def __init__(self, user_id: _Optional[str] = ..., device_id: _Optional[str] = ..., next_seq: _Optional[int] = ..., ack_floor: _Optional[int] = ..., live: _Optional[int] = ..., live_bytes: _Optional[int] = ..., acked: _Optional[int] = ..., expired: _Optional[int] = ..., collapsed: _Optional[int] = ..., dead: _Optional[int] = ..., purged: _Optional[int] = ..., scheduled: _Optional[int] = ..., dead_letters: _Optional[int] = ..., attempts: _Optional[int] = ..., skipped: _Optional[int] = ..., dropped: _Optional[int] = ..., jobs: _Optional[int] = ..., job_bytes: _Optional[int] = ...) -> None: ...
 
 class GetQueueRequest(_message.Message):
     __slots__ = ("user_id", "device_id", "consistency", "min_revision")

@@ -5,18 +5,20 @@ from __future__ import annotations
 import asyncio
 from contextlib import suppress
 from itertools import count
+from typing import Any
 
 import pytest
 
 from kvraft.api.errors import RequestError
 from kvraft.api.shards import shard_of
 from kvraft.internal.v1.cell_pb2 import CellCommand
-from kvraft.machine import machine
 from kvraft.machine.cells import directory
 from kvraft.machine.users.check import StateCheck
+from kvraft.machine.users.core import keys
+from kvraft.machine.users.core.space import UserSpace
 from kvraft.machine.users.messages import acknowledgements, leasing
-from kvraft.machine.users.queues import dead_letters, message_leases, queues
-from kvraft.node.cells import host
+from kvraft.machine.users.queues import dead_letters, message_leases, queue_removals, queues
+from kvraft.node.cells import host, request_ids
 from kvraft.rpc.core.freshness import SHARD
 from kvraft.rpc.core.header import ResponseHeaders
 from kvraft.rpc.users.delivery.leasing import Leasing
@@ -27,7 +29,7 @@ from tests.sim.cells.cluster import World
 from tests.sim.cells.mutants import Mutant, _edit, _mutant
 from tests.sim.cells.nemesis import Nemesis
 from tests.sim.cells.simulation import run
-from tests.sim.cells.site import ThreeCells
+from tests.sim.cells.site import ThreeCells, batch, on_three_cells, send
 from tests.sim.differential.cluster import Serving
 
 JOBS, POISON, ATTEMPTS_MAX = 40, "job 7", 6
@@ -155,10 +157,14 @@ async def story(world: World, _: object) -> None:
         await asyncio.sleep(5)
     assert [each.message.message_id for each in queues.dead_letters(pool.state, BOB, "phone", 0)] == [POISON]
     assert pool.finished == set(names) - {POISON}
-    check = StateCheck(pool.state)
+    assert findings(pool.state) == []
+
+
+def findings(state: StateReader) -> list[object]:
+    check = StateCheck(state)
     while check.step(10_000):
         pass
-    assert not check.findings
+    return list(check.findings)
 
 
 @pytest.fixture(autouse=True)
@@ -174,6 +180,65 @@ def test_no_job_is_lost_or_leased_twice_at_one_time(seed: int) -> None:
         raise failure
 
 
+def test_a_lease_claims_no_key_and_its_retry_finds_it_after_a_move(monkeypatch: pytest.MonkeyPatch) -> None:
+    async def story(site: ThreeCells) -> None:
+        request = LeaseMessagesRequest(user_id=site.user(0), device_id="phone")
+        request.request_id.idempotency_key = bytes(16)
+
+        async def lease(cell_id: int) -> list[int]:
+            serving = Serving(site.node(cell_id))
+            leased = await Leasing(serving, ResponseHeaders(serving, cluster_id=1)).serve(request)
+            return [each.seq for each in leased.deliveries]
+
+        await site.write(0, send(request.user_id, "job"))
+        assert await lease(0) == [1]
+        await site.move(request.user_id, 1)
+        assert await lease(1) == [1]
+
+    monkeypatch.delattr(request_ids, "claim_key")
+    on_three_cells(story)
+
+
+@pytest.mark.parametrize("removal", ["purge_queue", "remove_device"])
+def test_the_removal_of_a_large_backlog_continues_after_a_move(
+    monkeypatch: pytest.MonkeyPatch, removal: str
+) -> None:
+    set_timer = queue_removals._set_timer
+
+    def set_timer_after_the_move(space: UserSpace, *arguments: Any) -> None:
+        space.clock_ms += 10_000
+        set_timer(space, *arguments)
+        space.clock_ms -= 10_000
+
+    async def story(site: ThreeCells) -> None:
+        user_id = site.user(0)
+        key = keys.queue_key(user_id, "phone")
+
+        def jobs_in(cell_id: int) -> int:
+            return len(list(site.node(cell_id).state.scan(*keys.entry_range(key, 0))))
+
+        await site.apply(0, register_device={"user_id": user_id, "device_id": "spare"})
+        await site.write(0, batch(*(send(user_id, str(each)) for each in range(300))))
+        await asyncio.sleep(1)  # followers must apply each command under the same patches as the leader
+        monkeypatch.setattr(queues, "MESSAGES_MAX", 20)
+        with monkeypatch.context() as patch:
+            patch.setattr(queue_removals, "_set_timer", set_timer_after_the_move)
+            patch.setattr(UserSpace, "is_spent", True)
+            await site.apply(0, **{removal: {"user_id": user_id, "device_id": "phone"}})
+            await asyncio.sleep(1)
+        await site.move(user_id, 1)
+        assert jobs_in(1) == 300
+        await asyncio.sleep(15)
+        assert [jobs_in(0), jobs_in(1)] == [0, 0]
+        for cell_id in (0, 1):
+            assert findings(site.node(cell_id).state) == []
+        await site.apply(1, register_device={"user_id": user_id, "device_id": "phone"})
+        await site.write(1, send(user_id, "next"))
+        assert site.queue(user_id) == ["next"]
+
+    on_three_cells(story)
+
+
 MUTANTS = (
     _mutant(
         "a lease ends early", _edit(leasing._Leasing, "take_returned", "until_ms > space.clock_ms or", "")
@@ -184,12 +249,15 @@ MUTANTS = (
     _mutant("an expired lease never returns", _edit(message_leases, "put", "= lease.until_ms", "= 0")),
     _mutant(
         "any worker can acknowledge a job",
-        _edit(acknowledgements._Acknowledging, "holds", " and lease.revision == lease_revision", ""),
+        _edit(acknowledgements.Acknowledging, "holds", " and lease.revision == lease_revision", ""),
     ),
     _mutant(
         "an extension has no effect",
         _edit(
-            acknowledgements, "under_lease", "acknowledging.set_lease(seq, Lease(until_ms, revision))", "pass"
+            acknowledgements,
+            "_under_lease",
+            "acknowledging.set_lease(seq, Lease(until_ms, revision))",
+            "pass",
         ),
     ),
     _mutant(
@@ -198,7 +266,7 @@ MUTANTS = (
     ),
     _mutant(
         "a retry leases again",
-        _edit(machine, "_is_empty_lease", "return not getattr", "return True or getattr"),
+        _edit(leasing, "is_empty", "return not (", "return True or ("),
     ),
 )
 

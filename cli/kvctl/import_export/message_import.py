@@ -16,7 +16,7 @@ import math
 import time
 import zlib
 from bisect import bisect_left
-from collections import deque
+from collections import defaultdict, deque
 from collections.abc import AsyncIterator, Callable, Iterator
 from dataclasses import dataclass, field
 from enum import StrEnum
@@ -27,7 +27,7 @@ from kvctl.cluster.connection import mark_partial
 from kvctl.import_export.json_lines import BadLineError, Fields
 from kvctl.import_export.message_lines import FIELDS, parse
 from kvraft.api.copyable import Copyable
-from kvraft.api.limits import QUEUE_BYTES_MAX, QUEUE_MESSAGES_MAX
+from kvraft.api.limits import BACKLOG_BYTES_MAX, BACKLOG_JOBS_DEFAULT, QUEUE_BYTES_MAX, QUEUE_MESSAGES_MAX
 
 if TYPE_CHECKING:
     from kvraft.client import Client, KvraftError, OutgoingMessage, Queue, SendResult
@@ -44,7 +44,7 @@ CALL_BYTES_MAX = 2 << 20
 """A call ends with the message that reaches it."""
 _SLOT_BYTES, _OVERHEAD_BYTES = QUEUE_BYTES_MAX / QUEUE_MESSAGES_MAX, 256
 """A queue's room is counted in slots. A message takes at least one, so one number covers both limits."""
-_SHARE_PERCENT_DEFAULT = 25
+_QUOTAS_DEFAULT = 25, BACKLOG_JOBS_DEFAULT
 _NO_ROOM = "a queue of the recipient may be full; --full-queues skip sends to the devices that have room"
 _OTHER_INPUT = (
     "the input does not start with the {:,} lines that were imported under this name; "
@@ -152,6 +152,31 @@ class _Lane:
         return taken
 
 
+@dataclass
+class _Room:
+    """The slots that are left in a user's fullest queue."""
+
+    for_messages: float = math.inf
+    for_jobs: float = math.inf
+
+    def left_for(self, message: OutgoingMessage) -> float:
+        return self.for_messages if message.sender_device_id else self.for_jobs
+
+    def take(self, slots: int) -> None:
+        self.for_messages -= slots
+        self.for_jobs -= slots
+
+    def limit_to(self, queue: Queue, share_percent: int, backlog_jobs: int) -> None:
+        """Lowers the room to that of a queue. It does not show whose messages it holds, so all of them count
+        toward the sender's share."""
+        count = queue.live + queue.scheduled + queue.dead_letters
+        used = max(count - queue.jobs, (queue.live_bytes - queue.job_bytes) / _SLOT_BYTES)
+        for_messages = QUEUE_MESSAGES_MAX * share_percent / 100 - used
+        for_jobs = min(backlog_jobs - count, (BACKLOG_BYTES_MAX / 2 - queue.job_bytes) / _SLOT_BYTES)
+        self.for_messages = min(self.for_messages, for_messages)
+        self.for_jobs = min(self.for_jobs, for_jobs if queue.jobs else for_messages)
+
+
 class Importer:
     """One run."""
 
@@ -166,9 +191,10 @@ class Importer:
         self._checksums: dict[int, int] = {}
         """The CRC-32 of the input up to each line, from the last one that is done."""
         self._room = asyncio.Semaphore(plan.concurrency)
-        self._slots: dict[str, float] = {"": math.inf}
-        """The room left in each user's fullest queue. Group messages have no user, and are not checked."""
-        self._share_percent = 0
+        self._rooms = defaultdict(lambda: _Room(0, 0), {"": _Room()})
+        """By user. Group messages have no user, and are not checked."""
+        self._quotas: tuple[int, int] | None = None
+        """The share of a queue in percent, and the backlog of jobs."""
         self._lanes = [_Lane() for _ in range(LANES)]
         self._users: dict[str, asyncio.Task[None]] = {}
         self._done: set[int] = set()
@@ -322,28 +348,29 @@ class Importer:
         """Returns the first messages that no device will miss. The cluster accepts one if any has room."""
         sizes = [math.ceil((_OVERHEAD_BYTES + len(each.payload)) / _SLOT_BYTES) for each in messages]
         needed = sum(sizes)
-        users = list({each.to for each in messages if self._slots.get(each.to, 0) < needed})
+        users = list({each.to for each in messages if self._rooms[each.to].left_for(each) < needed})
         fill_together = dict(zip(users, await asyncio.gather(*map(self._read_room, users)), strict=True))
         for count, message in enumerate(messages):
-            if self._slots[message.to] < sizes[count] and not fill_together[message.to]:
+            room = self._rooms[message.to]
+            if room.left_for(message) < sizes[count] and not fill_together[message.to]:
                 return messages[:count]
-            self._slots[message.to] -= sizes[count]
+            room.take(sizes[count])
         return messages
 
     async def _read_room(self, user_id: str) -> bool:
-        """Updates `_slots`, and returns whether the user's queues are equally full. A queue does not show
-        whose messages it holds, so all of them count toward the sender's share."""
+        """Updates `_rooms`, and returns whether the user's queues are equally full."""
         from kvraft.client import InvalidArgument, NotFound, PermissionDenied
 
         queues: tuple[Queue, ...] = ()
         with contextlib.suppress(InvalidArgument, NotFound, PermissionDenied):
             queues = (await self._client.messages.queues(user_id)).queues
-            if len(queues) > 1 and not self._share_percent:
-                self._share_percent = (await self._client.admin.quotas()).quotas.queue_share_percent or 100
-        used = {(q.live + q.scheduled + q.dead_letters, q.live_bytes / _SLOT_BYTES) for q in queues}
-        share = QUEUE_MESSAGES_MAX * (self._share_percent or _SHARE_PERCENT_DEFAULT) / 100
-        self._slots[user_id] = share - max(map(max, used)) if len(queues) > 1 else math.inf
-        return len(used) == 1
+            if len(queues) > 1 and self._quotas is None:
+                found = await self._client.admin.quotas()
+                self._quotas = found.quotas.queue_share_percent or 100, found.backlog_jobs
+        room = self._rooms[user_id] = _Room()
+        for queue in queues if len(queues) > 1 else ():
+            room.limit_to(queue, *self._quotas or _QUOTAS_DEFAULT)
+        return len({(q.live + q.scheduled + q.dead_letters, q.live_bytes, q.jobs) for q in queues}) == 1
 
     async def _known(self, user_id: str) -> None:
         """Every user has a device from now on."""
@@ -359,9 +386,9 @@ class Importer:
         with contextlib.suppress(InvalidArgument):  # the send fails too, and reports the line
             with contextlib.suppress(NotFound):
                 if devices := (await self._client.sessions.list_devices(user_id)).devices:
-                    self._slots[user_id] = 0 if len(devices) > 1 else math.inf
+                    self._rooms[user_id] = _Room(0, 0) if len(devices) > 1 else _Room()
                     return
-            self._slots[user_id] = math.inf
+            self._rooms[user_id] = _Room()
             registered = await self._client.sessions.register_device(user_id, self._plan.device_id)
             self.counts.users += registered.created
 

@@ -123,6 +123,10 @@ class Queue:
     dropped: int = 0
     """Cumulative number of accepted messages, receipts and events that this device did not get because its
     queue was full."""
+    jobs: int = 0
+    """Number of messages that count against the limit for jobs instead of the quota."""
+    job_bytes: int = 0
+    """Their size, in the unit of `live_bytes`."""
 
     @classmethod
     def of(cls, queue: message_pb2.Queue) -> Queue:
@@ -143,6 +147,8 @@ class Queue:
             queue.attempts,
             queue.skipped,
             queue.dropped,
+            queue.jobs,
+            queue.job_bytes,
         )
 
 

@@ -496,7 +496,7 @@ request_id\x07 (\v2.kvraft.v1.RequestId
 	ephemeral	 (\b".
 Unread\r
 count (
-\rread_revision ("\xA0
+\rread_revision ("\xC1
 Queue
 \x07user_id (	
 	device_id (	
@@ -515,7 +515,9 @@ live_bytes (\r
 \fdead_letters\r (
 \battempts (\r
 \x07skipped (
-\x07dropped ("x
+\x07dropped (\f
+jobs (
+	job_bytes ("x
 GetQueueRequest
 \x07user_id (	
 	device_id (	+

@@ -8,16 +8,17 @@ from __future__ import annotations
 
 import hashlib
 from collections.abc import Sequence
+from typing import cast
 
 from kvraft.api.reasons import Reason
 from kvraft.api.shards import SHARDS, shard_of
 from kvraft.internal.v1.command_pb2 import Command
-from kvraft.machine import keyed_answers, shards
-from kvraft.machine.cells import earlier_keys
+from kvraft.machine import keyed_answers, keys, shards
+from kvraft.machine.cells import earlier_keys, shard_answers
 from kvraft.machine.machine import read_memory
 from kvraft.machine.results import Answer, Failed
 from kvraft.node.cells.host import Host
-from kvraft.storage.interfaces import StateReader
+from kvraft.storage.interfaces import StateReader, StateTransaction
 from kvraft.v1.cell_pb2 import ShardMap
 
 
@@ -66,6 +67,21 @@ def may_predate_sharding(state: StateReader, request: Command) -> bool:
         and earlier_keys.are_remembered(state, read_memory(state)[1])
         and earlier_keys.may_contain(state, request.principal, request.idempotency_key)
     )
+
+
+def may_have_result(state: StateReader, request: Command, shard: int) -> bool:
+    """Returns whether an earlier attempt of a single command may have stored its result. `state` must be
+    fresh, and have the command's shard."""
+    if not has_id(request):
+        return False
+    revision, clock_ms = read_memory(state)
+    if state.get(shards.TABLE) is not None:
+        routed = Command(user_data=request.user_data, shard_key=shard_key(request, 0))
+        stored = shard_answers.Record(cast(StateTransaction, state), routed, shard, clock_ms).recall(revision)
+        return stored is not None or may_predate_sharding(state, request)
+    if request.client_id:
+        return state.get(keys.answer_key(request.client_id, request.sequence)) is not None
+    return keyed_answers.recall(state, request, b"", clock_ms=clock_ms, revision=revision) is not None
 
 
 async def claim_key(

@@ -151,10 +151,12 @@ class Write(RoutedParts):
         return self._has_stored_results and request_ids.may_predate_sharding(self._host.state, self._request)
 
     def _claims_key(self) -> bool:
-        """A claim would reorder the key-value batches of a stream, and libraries never reuse their keys."""
+        """A claim would reorder the key-value batches of a stream, and libraries never reuse their keys. It
+        would also double the writes of a worker."""
         return (
             bool(self._request.idempotency_key)
             and not (self._is_list and self._at_home)
+            and not self._request.user_data.HasField("lease_messages")
             and not all(request_ids.is_repeatable(each.command) for each in self._parts)
         )
 

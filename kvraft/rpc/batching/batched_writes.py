@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, Any
 from kvraft.api.errors import RequestError
 from kvraft.api.operations import Operation
 from kvraft.api.reasons import Reason
+from kvraft.machine.results import Answer
 from kvraft.node.admission.submissions import LIGHT_WORK_MAX, MERGED, NEXT_TURN, Stages
 from kvraft.node.cells.parts import Outcome
 from kvraft.node.serving import Serving
@@ -19,6 +20,7 @@ from kvraft.rpc.batching.call_group import CallGroup
 from kvraft.rpc.batching.shedding import Intake, deadline_ms_of
 from kvraft.rpc.commands.direct_writes import DirectWrite
 from kvraft.rpc.core.header import ResponseHeaders
+from kvraft.rpc.users.delivery import leasing
 
 if TYPE_CHECKING:
     from kvraft.transport.nghttp2 import Stream
@@ -37,6 +39,19 @@ class _Write(DirectWrite):
         return self.stream.is_finished
 
 
+class _Lease(_Write):
+    """A LeaseMessages. Its result has no payloads, so the response needs the node's state."""
+
+    __slots__ = ("node",)
+
+    def at(self, node: Serving) -> _Write:
+        self.node = node
+        return self
+
+    def encode(self, answer: Answer, header: bytes) -> bytes:
+        return leasing.response(self.node, self.request, answer, header)
+
+
 class BatchedWrites:
     """Submits the batched unary writes of one node, and responds to them."""
 
@@ -52,8 +67,12 @@ class BatchedWrites:
     ) -> None:
         """Submits each write. An invalid one fails alone."""
         node, call, on_ended, accepted = self._node, group.call, self._on_ended, 0
+        is_lease = operation.name == "LeaseMessages"
         for stream, request in requests:
-            write = _Write(call.connection, call.caller, group.traces, on_ended)
+            if is_lease:
+                write = _Lease(call.connection, call.caller, group.traces, on_ended).at(node)
+            else:
+                write = _Write(call.connection, call.caller, group.traces, on_ended)
             write.bind(group, stream, intake)
             mode = NEXT_TURN if request.HasField("request_id") else MERGED
             try:

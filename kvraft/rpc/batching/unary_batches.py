@@ -30,6 +30,7 @@ from kvraft.rpc.batching.call_group import CallGroup
 from kvraft.rpc.batching.shedding import Intake, Intakes, deadline_ms_of, end_of_cohort
 from kvraft.rpc.commands.writes import needs_no_task
 from kvraft.rpc.core.header import ResponseHeaders
+from kvraft.rpc.users.delivery import leasing
 from kvraft.transport.interfaces import Admission, UnaryCalls, UnaryHandler
 from kvraft.v1 import common_pb2, kv_pb2, message_pb2
 from kvraft.wire.status import DETAILS_TRAILER, from_status
@@ -109,6 +110,8 @@ class UnaryBatches:
         operation = operations()[request]
         if request is kv_pb2.GetRequest:
             return _Route(operation, parser(request), self._is_unbatched_get)
+        if request is message_pb2.LeaseMessagesRequest:
+            return _Route(operation, parser(request), self._is_unbatched_lease)
         if not needs_no_task(request, has_handler=has_handler):
             return None
         is_send = request is message_pb2.SendMessageRequest
@@ -119,6 +122,10 @@ class UnaryBatches:
         cells, owner_id = self._node.cells, request.owner
         is_elsewhere = not cells.serves(owner_id) if owner_id else cells.cell_id != 0
         return is_elsewhere or _is_special_get(request)
+
+    def _is_unbatched_lease(self, request: message_pb2.LeaseMessagesRequest) -> bool:
+        """Returns whether a lease may wait, or must be forwarded to the cell that has its messages."""
+        return not (leasing.has_results(request) and self._node.cells.serves(request.user_id))
 
     def _serve(self, route: _Route, unary: UnaryCalls) -> None:
         """Serves the calls that arrived together, except for the excess of writes."""

@@ -8,3 +8,4 @@ cdef class DirectWrite(Submission):
 
     cpdef submit(self, node, operation, request, call, mode)
     cpdef response(self, outcome, bytes header)
+    cpdef bytes encode(self, Answer answer, bytes header)

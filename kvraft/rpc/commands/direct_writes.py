@@ -35,6 +35,10 @@ class DirectWrite(Submission):
         if not isinstance(outcome, Answer):
             return outcome
         try:
-            return responses.unary(self.request, outcome, header)
+            return self.encode(outcome, header)
         except Exception as error:  # noqa: BLE001 - becomes the status of this call
             return error
+
+    def encode(self, answer: Answer, header: bytes) -> bytes:
+        """Like `response`, but raises the exception."""
+        return responses.unary(self.request, answer, header)

@@ -17,6 +17,7 @@ from kvraft.rpc.core.header import ResponseHeaders
 from kvraft.rpc.core.rules import Write
 from kvraft.rpc.kv import kv_requests, lease_requests, txn_requests
 from kvraft.rpc.users import user_requests
+from kvraft.rpc.users.messages import message_requests
 from kvraft.v1 import contact_pb2, kv_pb2, lease_pb2, message_pb2, user_data_pb2
 
 COMMANDS: dict[type[Message], Callable[[Any], Write]] = {
@@ -31,6 +32,7 @@ COMMANDS: dict[type[Message], Callable[[Any], Write]] = {
     kv_pb2.TxnRequest: txn_requests.txn_command,
     lease_pb2.GrantLeaseRequest: lease_requests.grant_command,
     lease_pb2.RevokeLeaseRequest: lease_requests.revoke_command,
+    message_pb2.LeaseMessagesRequest: message_requests.lease_command,
     **{
         request: partial(user_requests.user_data_command, kind)
         for kind, request in carried(user_data_pb2.UserDataCommand).items()

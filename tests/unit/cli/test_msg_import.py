@@ -220,7 +220,8 @@ def test_no_line_misses_the_fuller_of_two_devices(
 ) -> None:
     imported(served, write(tmp_path / "f", line(0, text="x" * size)))
     served.run("device", "add", "bob", "main")
-    file = write(tmp_path / "f", *(line(number, text="x" * size) for number in range(1, count + 1)))
+    lines = (line(number, text="x" * size, from_device="main") for number in range(1, count + 1))
+    file = write(tmp_path / "f", *lines)
     for options in ([], ["--no-register"]):
         result = served.run("-o", "json", "msg", "import", file, *options)
         error = json.loads(result.stderr)["error"]
@@ -234,6 +235,17 @@ def test_no_line_misses_the_fuller_of_two_devices(
     assert process.returncode == 0
     totals = {name: (each["next_seq"] - 1, each["dropped"]) for name, each in queues_of_bob(served).items()}
     assert totals == {"tablet": (count + 1, 0), "main": (count, 0)}
+
+
+@pytest.mark.usefixtures("small_share")
+def test_job_queues_take_more_than_a_share_and_no_job_misses_one(served: Served, tmp_path: Path) -> None:
+    assert served.run("quota", "set", "--backlog", "1000").exit_code == 0
+    imported(served, write(tmp_path / "f", line(0)))
+    served.run("device", "add", "bob", "main")
+    result = served.run("-o", "json", "msg", "import", write(tmp_path / "f", *map(line, range(1, 1_101))))
+    assert json.loads(result.stderr)["error"]["reason"] == "QUEUE_FULL"
+    totals = {name: (each["live"], each["dropped"]) for name, each in queues_of_bob(served).items()}
+    assert totals == {"tablet": (1_000, 0), "main": (999, 0)}
 
 
 @pytest.mark.usefixtures("small_share")

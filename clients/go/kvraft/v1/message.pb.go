@@ -3820,10 +3820,10 @@ type LeaseMessagesRequest struct {
 	MaxMessages uint32 `protobuf:"varint,3,opt,name=max_messages,json=maxMessages,proto3" json:"max_messages,omitempty"`
 	// Duration of the lease, 1 s to 1 hour (default 30 s).
 	LeaseDuration *durationpb.Duration `protobuf:"bytes,4,opt,name=lease_duration,json=leaseDuration,proto3" json:"lease_duration,omitempty"`
-	// Time to wait if no message is available, at most 60 s (default: no wait). The response can be
-	// empty before that time.
+	// Time to wait if no message is available, at most 60 s (default: no wait). A call with `seqs` or
+	// `nacks` does not wait, and any response can be empty before that time.
 	Wait *durationpb.Duration `protobuf:"bytes,5,opt,name=wait,proto3" json:"wait,omitempty"`
-	// The lease to which `seqs` and `nacks` belong. They are applied before the wait.
+	// The lease to which `seqs` and `nacks` belong.
 	PreviousLeaseRevision uint64 `protobuf:"varint,6,opt,name=previous_lease_revision,json=previousLeaseRevision,proto3" json:"previous_lease_revision,omitempty"`
 	// Messages of the previous lease to acknowledge.
 	Seqs []uint64 `protobuf:"varint,7,rep,packed,name=seqs,proto3" json:"seqs,omitempty"`
@@ -3941,8 +3941,7 @@ type LeaseMessagesResponse struct {
 	LeaseRevision uint64 `protobuf:"varint,3,opt,name=lease_revision,json=leaseRevision,proto3" json:"lease_revision,omitempty"`
 	// Time until the lease expires.
 	Remaining *durationpb.Duration `protobuf:"bytes,4,opt,name=remaining,proto3" json:"remaining,omitempty"`
-	// Those of `seqs` and `nacks` that the previous lease no longer held, and that were ignored. After a
-	// retry, it can include those that an earlier attempt has applied.
+	// Those of `seqs` and `nacks` that the previous lease no longer held, and that were ignored.
 	LostSeqs []uint64 `protobuf:"varint,5,rep,packed,name=lost_seqs,json=lostSeqs,proto3" json:"lost_seqs,omitempty"`
 	// Sequence number up to which all messages have been acknowledged or removed.
 	AckFloor uint64 `protobuf:"varint,6,opt,name=ack_floor,json=ackFloor,proto3" json:"ack_floor,omitempty"`
@@ -4447,7 +4446,11 @@ type Queue struct {
 	Skipped uint64 `protobuf:"varint,15,opt,name=skipped,proto3" json:"skipped,omitempty"`
 	// Cumulative number of accepted messages, receipts and events that this device did not get because
 	// its queue was full.
-	Dropped       uint64 `protobuf:"varint,16,opt,name=dropped,proto3" json:"dropped,omitempty"`
+	Dropped uint64 `protobuf:"varint,16,opt,name=dropped,proto3" json:"dropped,omitempty"`
+	// Number of messages that count against the limit for jobs instead of the quota.
+	Jobs uint64 `protobuf:"varint,17,opt,name=jobs,proto3" json:"jobs,omitempty"`
+	// Their size, in the unit of `live_bytes`.
+	JobBytes      uint64 `protobuf:"varint,18,opt,name=job_bytes,json=jobBytes,proto3" json:"job_bytes,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -4590,6 +4593,20 @@ func (x *Queue) GetSkipped() uint64 {
 func (x *Queue) GetDropped() uint64 {
 	if x != nil {
 		return x.Dropped
+	}
+	return 0
+}
+
+func (x *Queue) GetJobs() uint64 {
+	if x != nil {
+		return x.Jobs
+	}
+	return 0
+}
+
+func (x *Queue) GetJobBytes() uint64 {
+	if x != nil {
+		return x.JobBytes
 	}
 	return 0
 }
@@ -10782,7 +10799,7 @@ const file_kvraft_v1_message_proto_rawDesc = "" +
 	"\facknowledged\x18\x02 \x01(\rR\facknowledged\x12\x1b\n" +
 	"\tack_floor\x18\x03 \x01(\x04R\backFloor\x12\x12\n" +
 	"\x04dead\x18\x04 \x01(\rR\x04dead\x12\x1b\n" +
-	"\tlost_seqs\x18\x05 \x03(\x04R\blostSeqs\"\xb3\x03\n" +
+	"\tlost_seqs\x18\x05 \x03(\x04R\blostSeqs\"\xe4\x03\n" +
 	"\x05Queue\x12\x17\n" +
 	"\auser_id\x18\x01 \x01(\tR\x06userId\x12\x1b\n" +
 	"\tdevice_id\x18\x02 \x01(\tR\bdeviceId\x12\x19\n" +
@@ -10801,7 +10818,9 @@ const file_kvraft_v1_message_proto_rawDesc = "" +
 	"\fdead_letters\x18\r \x01(\x04R\vdeadLetters\x12\x1a\n" +
 	"\battempts\x18\x0e \x01(\rR\battempts\x12\x18\n" +
 	"\askipped\x18\x0f \x01(\x04R\askipped\x12\x18\n" +
-	"\adropped\x18\x10 \x01(\x04R\adropped\"\xa4\x01\n" +
+	"\adropped\x18\x10 \x01(\x04R\adropped\x12\x12\n" +
+	"\x04jobs\x18\x11 \x01(\x04R\x04jobs\x12\x1b\n" +
+	"\tjob_bytes\x18\x12 \x01(\x04R\bjobBytes\"\xa4\x01\n" +
 	"\x0fGetQueueRequest\x12\x17\n" +
 	"\auser_id\x18\x01 \x01(\tR\x06userId\x12\x1b\n" +
 	"\tdevice_id\x18\x02 \x01(\tR\bdeviceId\x128\n" +

@@ -28,10 +28,11 @@ cdef class _Receipt:
 @cython.final
 @cython.freelist(2)
 @cython.no_gc
-cdef class _Acknowledging:
+cdef class Acknowledging:
     cdef OpenQueue _queue
     cdef UserSpace _space
-    cdef bint _is_changed, _is_pull
+    cdef bint _is_pull
+    cdef public bint is_changed
     cdef int64_t _dead, count
     cdef readonly list lost_seqs
     cdef readonly dict receipts
@@ -47,5 +48,6 @@ cdef class _Acknowledging:
     cdef _acknowledge(self, int64_t seq, bytes encoded)
 
 cpdef apply(UserSpace space, Acknowledgement acknowledgement, list nacks)
+cpdef work_under_lease(messages, nacks)
 cdef _refusal(UserSpace space, str user_id, str device_id, epoch)
 cdef _epoch_of(bytes session)

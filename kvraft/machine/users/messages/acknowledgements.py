@@ -7,7 +7,7 @@ ordinary messages and may go to the same queue.
 
 from __future__ import annotations
 
-from collections.abc import Generator
+from collections.abc import Iterator
 from itertools import islice
 
 from kvraft.api import binary
@@ -48,7 +48,7 @@ def acknowledge(
     if request.lease_revision and space.level >= features.JOB_QUEUES:
         if not has_device(space.state, request.user_id, request.device_id):
             return Failed(Reason.DEVICE_NOT_FOUND)
-        return under_lease(space, request, 0)
+        return _under_lease(space, request)
     # Slices, because iterating over a repeated field ends with a costly IndexError.
     acknowledgement = Acknowledgement(
         request.user_id, request.device_id, request.epoch, request.through_seq, request.seqs[:]
@@ -70,7 +70,7 @@ def apply(
     # Otherwise `ack_floor` would pass messages that are queued later.
     if highest_seq >= row.next_seq:
         return Failed(Reason.SEQ_NOT_GIVEN, name=str(highest_seq))
-    acknowledging = _Acknowledging(space, queue, not acknowledgement.epoch)
+    acknowledging = Acknowledging(space, queue, not acknowledgement.epoch)
     count_max = min(row.live, max(through_seq - row.ack_floor, len(seqs)))
     if count_max > _UNPAUSED_MAX and _removes_too_much(space, queue, through_seq):
         return Failed(Reason.BACKLOG_TOO_LARGE)
@@ -90,7 +90,7 @@ def apply(
 
 
 def _in_steps(
-    acknowledging: _Acknowledging,
+    acknowledging: Acknowledging,
     work_ahead: int,
     through_seq: int,
     seqs: list[int],
@@ -107,33 +107,23 @@ def _in_steps(
         acknowledging.fail(nack)
         yield 0
     response = acknowledging.finish()
-    for receipt in acknowledging.receipts.values():
-        acknowledging.send_receipts(receipt)
-        yield work.QUEUE_WORK  # also if it is not queued
+    yield from acknowledging.send_all_receipts()
     return response
 
 
-def under_lease(
-    space: UserSpace, request: message_pb2.AcknowledgeMessagesRequest, later_messages: int
-) -> Generator[int, None, message_pb2.AcknowledgeMessagesResponse]:
-    """Applies a worker's results to the messages that its lease still holds, in steps. The command goes on
-    to change up to `later_messages` others."""
+def work_under_lease(messages: int, nacks: int) -> int:
+    """Returns the work that a worker's command announces. Each of its `nacks` rewrites a message."""
+    return work.ahead_for_queues(messages) + (work.COMMAND_WORK_MAX if nacks > _UNPAUSED_MAX else 0)
+
+
+def _under_lease(space: UserSpace, request: message_pb2.AcknowledgeMessagesRequest) -> Steps:
+    """Applies a worker's results, and releases and extends its other messages."""
     seqs, nacks = request.seqs[:], request.nacks[:]
     released, extended = request.release_seqs[:], request.extend_seqs[:]
-    yield work.ahead_for_queues(later_messages + len(seqs) + len(released) + len(extended)) + (
-        work.COMMAND_WORK_MAX if len(nacks) > _UNPAUSED_MAX else 0
-    )
-    acknowledging = _Acknowledging(space, OpenQueue(space, request.user_id, request.device_id), True)
+    yield work_under_lease(len(seqs) + len(released) + len(extended), len(nacks))
+    acknowledging = Acknowledging(space, OpenQueue(space, request.user_id, request.device_id), True)
     revision, clock_ms = request.lease_revision, space.clock_ms
-    for seq in seqs:
-        if acknowledging.holds(revision, seq):
-            acknowledging.one(seq)
-        yield 0
-    for nack in nacks:
-        if acknowledging.holds(revision, nack.seq):
-            acknowledging.set_lease(nack.seq, Lease(clock_ms + nack.delay.ToMilliseconds(), NO_WORKER))
-            acknowledging.fail(nack)
-        yield 0
+    yield from acknowledging.apply_results(revision, seqs, nacks)
     for seq in released:
         if acknowledging.holds(revision, seq):
             acknowledging.set_lease(seq, Lease(clock_ms, NO_WORKER))
@@ -149,9 +139,7 @@ def under_lease(
             acknowledging.set_lease(seq, Lease(until_ms, revision))
     response = message_pb2.AcknowledgeMessagesResponse.FromString(acknowledging.finish().encoded())
     response.lost_seqs.extend(acknowledging.lost_seqs)
-    for receipt in acknowledging.receipts.values():
-        acknowledging.send_receipts(receipt)
-        yield work.QUEUE_WORK
+    yield from acknowledging.send_all_receipts()
     return response
 
 
@@ -206,17 +194,17 @@ class _Receipt:
         """The last one in each conversation, by its name in the sender's history."""
 
 
-class _Acknowledging:
+class Acknowledging:
     """The acknowledgements of one command."""
 
-    __slots__ = ("_dead", "_is_changed", "_is_pull", "_queue", "_space", "count", "lost_seqs", "receipts")
+    __slots__ = ("_dead", "_is_pull", "_queue", "_space", "count", "is_changed", "lost_seqs", "receipts")
 
     def __init__(self, space: UserSpace, queue: OpenQueue, is_pull: bool) -> None:
         self._space = space
         self._queue = queue
         self._is_pull = is_pull
         self.count = self._dead = 0
-        self._is_changed = False
+        self.is_changed = False
         """Whether a failure was counted, or a lease was changed."""
         self.lost_seqs: list[int] = []
         self.receipts: dict[tuple[str, bool], _Receipt] = {}
@@ -245,11 +233,25 @@ class _Acknowledging:
         # A failure of the first remaining message always counts, so that must be known first.
         queue.settle()
         if dead_letters.is_first(queue, nack.seq):
-            self._is_changed = True
+            self.is_changed = True
             self._dead += dead_letters.count_failure(space, queue, nack.reason)
         elif dead_letters.counts_later(space, queue, nack):
-            self._is_changed = True
+            self.is_changed = True
             self._dead += dead_letters.count_later_failure(space, queue, nack.seq, nack.reason)
+
+    def apply_results(
+        self, lease_revision: int, seqs: list[int], nacks: list[message_pb2.Nack]
+    ) -> Iterator[int]:
+        """Applies a worker's results to the messages that its lease still holds, in steps."""
+        for seq in seqs:
+            if self.holds(lease_revision, seq):
+                self.one(seq)
+            yield 0
+        for nack in nacks:
+            if self.holds(lease_revision, nack.seq):
+                self.set_lease(nack.seq, Lease(self._space.clock_ms + nack.delay.ToMilliseconds(), NO_WORKER))
+                self.fail(nack)
+            yield 0
 
     def holds(self, lease_revision: int, seq: int) -> bool:
         """Returns whether a lease is the latest of a queued message. Adds any other to `lost_seqs`."""
@@ -262,13 +264,13 @@ class _Acknowledging:
     def set_lease(self, seq: int, lease: Lease) -> None:
         """Replaces the lease of a queued message."""
         message_leases.put(self._space, self._queue.key, self._queue.row, seq, lease)
-        self._is_changed = True
+        self.is_changed = True
 
     def finish(self) -> UserDataResult:
         """Writes the queue."""
         queue = self._queue
         queue.settle()
-        if self.count or self._is_changed:
+        if self.count or self.is_changed:
             if self._is_pull:
                 queue.note_pull()
             queue.close()
@@ -277,6 +279,12 @@ class _Acknowledging:
         response.integer(fields.AcknowledgeMessagesResponse_ack_floor, queue.row.ack_floor)
         response.integer(fields.AcknowledgeMessagesResponse_dead, self._dead)
         return UserDataResult("acknowledge_messages", response.take())
+
+    def send_all_receipts(self) -> Iterator[int]:
+        """Queues the receipts for all senders, in steps. Call it after `finish`."""
+        for receipt in self.receipts.values():
+            self.send_receipts(receipt)
+            yield work.QUEUE_WORK  # also if it is not queued
 
     def send_receipts(self, receipt: _Receipt) -> None:
         """Queues the receipts for a sender, unless they are unknown, have a full queue or block the user."""

@@ -8,17 +8,21 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
+from kvraft.api.protowire import Writer
 from kvraft.api.reasons import Reason
-from kvraft.machine.results import Failed
+from kvraft.internal.v1.command_pb2 import Command
+from kvraft.machine.results import Answer, Failed, UserDataResult
 from kvraft.machine.users.core import keys
 from kvraft.machine.users.core.registry import PLAIN_WORK, Steps, command
 from kvraft.machine.users.core.rows import has_device
 from kvraft.machine.users.core.space import UserSpace
 from kvraft.machine.users.messages import acknowledgements
+from kvraft.machine.users.messages.acknowledgements import Acknowledging
 from kvraft.machine.users.queues import dead_letters, message_leases, queues
 from kvraft.machine.users.queues.message_leases import NO_WORKER, Lease
 from kvraft.machine.users.queues.open_queue import OpenQueue
 from kvraft.machine.users.queues.queue_rows import decode_entry
+from kvraft.storage.interfaces import StateReader
 from kvraft.v1 import message_pb2
 
 BYTES_MAX = 1 << 20
@@ -27,6 +31,10 @@ EXPIRED = "the lease expired"
 """The reason of a dead letter whose last worker did not respond."""
 _SKIPPED_MAX = 100
 """The expired, purged and dead-lettered messages that one command passes."""
+_DELIVERIES, _LEASE_REVISION, _REMAINING, _LOST_SEQS, _ACK_FLOOR, _NEXT_SEQ = (
+    message_pb2.LeaseMessagesResponse.DESCRIPTOR.fields_by_name[name].number
+    for name in ("deliveries", "lease_revision", "remaining", "lost_seqs", "ack_floor", "next_seq")
+)
 
 
 def work_of(request: message_pb2.LeaseMessagesCommand) -> int:
@@ -38,26 +46,57 @@ def work_of(request: message_pb2.LeaseMessagesCommand) -> int:
 def lease(space: UserSpace, request: message_pb2.LeaseMessagesCommand) -> Steps:
     """Applies the results of a worker's previous lease, and leases the next messages."""
     user_id, device_id = request.user_id, request.device_id
-    if not has_device(space.state, user_id, device_id):
+    queue = OpenQueue(space, user_id, device_id)
+    if not (queue.row.live or has_device(space.state, user_id, device_id)):
         return Failed(Reason.DEVICE_NOT_FOUND, name=device_id)
     if space.get(keys.session_key(user_id, device_id)) is not None:
         return Failed(Reason.SESSION_OPEN)
-    results = message_pb2.AcknowledgeMessagesRequest(
-        user_id=user_id,
-        device_id=device_id,
-        lease_revision=request.previous_lease_revision,
-        seqs=request.seqs,
-        nacks=request.nacks,
-    )
-    acknowledged = yield from acknowledgements.under_lease(space, results, request.max_messages)
-    queue = OpenQueue(space, user_id, device_id)
-    leasing, stored = _Leasing(space, queue, request), queue.row.encode()
+    seqs, nacks = request.seqs[:], request.nacks[:]
+    yield acknowledgements.work_under_lease(request.max_messages + len(seqs), len(nacks))
+    acknowledging = Acknowledging(space, queue, True)
+    yield from acknowledging.apply_results(request.previous_lease_revision, seqs, nacks)
+    queue.settle()
+    leasing, cursors = _Leasing(space, queue, request), (queue.row.leased_seq, queue.row.lease_due_ms)
     if 0 < queue.row.lease_due_ms <= space.clock_ms:
         yield from leasing.take_returned()
     yield from leasing.take_new()
-    if leasing.seqs or leasing.skipped or queue.row.encode() != stored:
-        queue.close()
-    return message_pb2.LeaseMessagesResult(seqs=leasing.seqs, lost_seqs=acknowledged.lost_seqs)
+    if leasing.seqs or leasing.skipped or cursors != (queue.row.leased_seq, queue.row.lease_due_ms):
+        acknowledging.is_changed = True
+    acknowledging.finish()
+    yield from acknowledging.send_all_receipts()
+    return message_pb2.LeaseMessagesResult(seqs=leasing.seqs, lost_seqs=acknowledging.lost_seqs)
+
+
+def is_empty(executed: Command, answer: Answer) -> bool:
+    """Returns whether a command is a lease that has neither results nor messages. Its response is not stored,
+    because a long poll repeats it with one ID."""
+    result = answer.result
+    if not isinstance(result, UserDataResult) or result.kind != "lease_messages":
+        return False
+    request = executed.user_data.lease_messages
+    return not (request.seqs or request.nacks or result.encoded())
+
+
+def encoded_response(
+    state: StateReader, queue: bytes, revision: int, result: message_pb2.LeaseMessagesResult, now_ms: int
+) -> bytes:
+    """Returns the `LeaseMessagesResponse` of the lease at `revision`, without a header. It has the messages
+    that the lease still holds, which may be none by the time of a retry. `queue` is the queue's key."""
+    row, writer, remaining_ms = queues.find_by_key(state, queue), Writer(), 0
+    for seq in result.seqs[:]:
+        held = message_leases.find(state, queue, seq)
+        if held is not None and held.revision == revision and held.until_ms > now_ms:
+            remaining_ms = held.until_ms - now_ms
+            entry = decode_entry(state.get(keys.entry_key(queue, seq)) or b"")
+            message = queues.encoded_message(state, entry)
+            writer.data(_DELIVERIES, queues.encoded_delivery(row, seq, entry, message, False))
+    if remaining_ms:
+        writer.integer(_LEASE_REVISION, revision)
+        writer.timestamp(_REMAINING, remaining_ms)  # a Duration has the same fields
+    writer.integers(_LOST_SEQS, result.lost_seqs[:])
+    writer.integer(_ACK_FLOOR, row.ack_floor)
+    writer.integer(_NEXT_SEQ, row.next_seq)
+    return writer.take()
 
 
 class _Leasing:

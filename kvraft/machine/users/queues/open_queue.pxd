@@ -26,6 +26,7 @@ cdef class OpenQueue:
 
     cpdef bint has_room(self, int64_t size_bytes) except -1
     cpdef bint admits(self, Outgoing message, int64_t size_bytes) except -1
+    cpdef bint admits_from_service(self, Outgoing message, int64_t size_bytes) except -1
     cpdef bint admits_job(self, int64_t size_bytes) except -1
     cdef bint _is_short(self) except -1
     cpdef count_usage(self, bytes sources, int64_t messages, int64_t size_bytes)

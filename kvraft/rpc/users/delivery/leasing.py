@@ -1,5 +1,8 @@
 """LeaseMessages: leases messages to a worker on any node of their cell, with optional long polling.
 
+A call with results is one write and never waits, so it usually needs no task (`rpc.batching`). Any other
+writes only if it can get a message.
+
 The calls that wait for one queue form a line. Only the first watches the queue, and it proposes a lease only
 for messages that the node's proposals in flight will not take. A new message therefore causes at most one
 write for each node, however many workers wait.
@@ -10,34 +13,53 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Iterator
 from contextlib import contextmanager
+from typing import cast
 
 from kvraft.api.errors import RequestError
-from kvraft.api.limits import MESSAGE_LEASE_MS_DEFAULT, MESSAGE_LEASE_S_MAX
+from kvraft.api.reasons import Reason
+from kvraft.api.shards import shard_of
 from kvraft.internal.v1.command_pb2 import Command
-from kvraft.machine.results import UserDataResult
+from kvraft.machine.results import Answer, Failed, UserDataResult
 from kvraft.machine.users.core import keys
-from kvraft.machine.users.core.rows import has_device
-from kvraft.machine.users.messages.leasing import work_of
+from kvraft.machine.users.core.rows import Device, has_device
+from kvraft.machine.users.messages.leasing import encoded_response
 from kvraft.machine.users.queues import message_leases, queues
-from kvraft.machine.users.queues.queue_rows import decode_entry
+from kvraft.node.cells import request_ids
+from kvraft.node.connection_limits import CALLER
 from kvraft.node.serving import Serving
-from kvraft.rpc.core import rules
+from kvraft.node.writes.refusals import request_error
 from kvraft.rpc.core.freshness import check_served
-from kvraft.rpc.core.header import ResponseHeaders
+from kvraft.rpc.core.header import ResponseHeaders, header_field
 from kvraft.rpc.core.meters import idle
 from kvraft.rpc.core.pacing import Wakeup
-from kvraft.rpc.users.messages.message_requests import check_lease
-from kvraft.rpc.users.messages.receive_requests import PULL_WAIT_S_MAX, seconds
-from kvraft.rpc.validation.edit_checks import check_duration
-from kvraft.v1.message_pb2 import (
-    LeaseMessagesCommand,
-    LeaseMessagesRequest,
-    LeaseMessagesResponse,
-    LeaseMessagesResult,
-)
+from kvraft.rpc.core.rules import Write
+from kvraft.rpc.users.messages.message_requests import lease_command
+from kvraft.v1.message_pb2 import LeaseMessagesRequest, LeaseMessagesResponse, LeaseMessagesResult
 
+_NOTHING = UserDataResult("lease_messages", LeaseMessagesResult())
+_BRIEF_WAIT_S = 0.1
+"""The wait before a linearizable read looks for an earlier attempt. A busy queue gets a message sooner."""
 _EARLY_S = 0.02
 """The backoff after a lease that found nothing. This node's clock may be ahead of the leader's."""
+
+
+def has_results(request: LeaseMessagesRequest) -> bool:
+    """Returns whether a request acknowledges or rejects messages of the previous lease."""
+    return bool(request.seqs or request.nacks)
+
+
+def response(node: Serving, request: LeaseMessagesRequest, answer: Answer, header: bytes) -> bytes:
+    """Returns the encoded response to a lease, whose messages it reads from the node's state. `header` is
+    `ResponseHeaders.encoded`. Raises RequestError."""
+    result, user_id = answer.result, request.user_id
+    if isinstance(result, Failed):
+        raise request_error(result)
+    if node.revision < answer.revision or not node.cells.serves(user_id):
+        raise RequestError.of(Reason.SHARD_MOVED).in_doubt()
+    assert isinstance(result, UserDataResult), answer
+    leased, queue = cast(LeaseMessagesResult, result.response), keys.queue_key(user_id, request.device_id)
+    body = encoded_response(node.state, queue, answer.revision, leased, node.time_ms())
+    return header_field(header, answer.revision) + body
 
 
 class _Line:
@@ -69,77 +91,79 @@ class Leasing:
     def __init__(self, node: Serving, headers: ResponseHeaders) -> None:
         self._node = node
         self._headers = headers
-        self._lines: dict[tuple[str, str], _Line] = {}
+        self._lines: dict[Device, _Line] = {}
 
     async def serve(self, request: LeaseMessagesRequest) -> LeaseMessagesResponse:
         """Applies the request's results, and leases messages. Raises RequestError."""
-        command = _command_of(request)
-        ends_at_s = asyncio.get_running_loop().time() + seconds("wait", request.wait, PULL_WAIT_S_MAX)
-        if await self._is_needless(command.user_data.lease_messages):
-            response, is_stored = (
-                self._response(request.user_id, request.device_id, self._node.revision),
-                False,
-            )
-        else:  # it does not wait in line, because a retry may have a stored lease
-            response, is_stored = await self._lease(command)
-        if is_stored or not request.HasField("wait"):
-            return response
-        try:
-            leased = await self._lease_when_available(command, ends_at_s)
-        except RequestError as error:
-            # The results have been applied. If the error persists, the worker's next call gets it.
-            if error.applied == "no" and request.previous_lease_revision:
-                return response
-            raise
-        if leased is None:
-            return response
-        leased.lost_seqs[:] = response.lost_seqs
-        return leased
+        node, write, clock = self._node, lease_command(request), asyncio.get_running_loop().time
+        ends_at_s = clock() + request.wait.ToMilliseconds() / 1_000
+        device, answer = (request.user_id, request.device_id), None
+        if has_results(request) or self._is_ready(device):
+            answer = await self._lease(request, write)
+        if answer is None:
+            answer = await self._lease_when_available(request, write, min(ends_at_s, clock() + _BRIEF_WAIT_S))
+        if answer is None:
+            await node.fresh()
+            check_served(node)
+            if self._may_be_retry(request, write) or (clock() >= ends_at_s and self._is_ready(device)):
+                answer = await self._lease(request, write)
+        if answer is None:
+            answer = await self._lease_when_available(request, write, ends_at_s)
+        if answer is None:
+            check_served(node)
+            answer = Answer(node.revision, _NOTHING)
+        return LeaseMessagesResponse.FromString(response(node, request, answer, self._headers.encoded()))
 
-    async def _is_needless(self, request: LeaseMessagesCommand) -> bool:
-        """Returns whether a lease has no results and its queue is empty, so that not even a stored lease can
-        hold a message. Raises RequestError."""
-        if request.seqs or request.nacks or not self._is_empty(request.user_id, request.device_id):
-            return False
-        await self._node.fresh()
-        check_served(self._node)
-        return self._is_empty(request.user_id, request.device_id)
+    def _may_be_retry(self, request: LeaseMessagesRequest, write: Write) -> bool:
+        """Returns whether an earlier attempt may have a stored lease. The node's state must be fresh."""
+        command = Command.FromString(write.command)
+        command.principal = CALLER.get().name
+        return request_ids.may_have_result(self._node.state, command, shard_of(request.user_id))
 
-    def _is_empty(self, user_id: str, device_id: str) -> bool:
-        """Returns whether a device has no message, and a lease would not be refused."""
-        state = self._node.state
-        if queues.find(state, user_id, device_id).live:
-            return False
+    def _is_ready(self, device: Device) -> bool:
+        """Returns whether a lease would now take a message, or be refused."""
         return (
-            has_device(state, user_id, device_id) and state.get(keys.session_key(user_id, device_id)) is None
+            self._new_messages(device) > 0 or self._until_return_ms(device) == 0 or self._is_refused(device)
         )
 
-    def _response(self, user_id: str, device_id: str, revision: int) -> LeaseMessagesResponse:
-        """Returns a response without messages."""
-        row = queues.find(self._node.state, user_id, device_id)
-        return LeaseMessagesResponse(
-            header=self._headers.at(revision), ack_floor=row.ack_floor, next_seq=row.next_seq
-        )
+    def _new_messages(self, device: Device) -> int:
+        """Returns an upper bound of the number of messages that have never been leased."""
+        row = queues.find(self._node.state, *device)
+        return row.next_seq - 1 - max(row.leased_seq, row.ack_floor)
 
-    async def _lease_when_available(self, command: Command, ends_at_s: float) -> LeaseMessagesResponse | None:
+    def _is_refused(self, device: Device) -> bool:
+        state = self._node.state
+        return not has_device(state, *device) or state.get(keys.session_key(*device)) is not None
+
+    def _until_return_ms(self, device: Device) -> int | None:
+        """Returns the time until the first lease or retry delay may end, or None if there is none."""
+        state, key, now_ms = self._node.state, keys.queue_key(*device), self._node.time_ms()
+        due_ms = queues.find_by_key(state, key).lease_due_ms
+        if 0 < due_ms <= now_ms:  # it is only a lower bound, which acknowledgements do not raise
+            ending = message_leases.earliest(state, key, due_ms, 1)
+            due_ms = ending[0][0] if ending else 0
+        return max(0, due_ms - now_ms) if due_ms else None
+
+    async def _lease_when_available(
+        self, request: LeaseMessagesRequest, write: Write, ends_at_s: float
+    ) -> Answer | None:
         """Repeats a lease whenever it can succeed. Returns None if the wait ends first."""
-        request, clock = command.user_data.lease_messages, asyncio.get_running_loop().time
-        device = request.user_id, request.device_id
+        device, wanted = (request.user_id, request.device_id), request.max_messages or 1
         with self._line_of(device) as line:
             while await self._wait_in_line(line, device, ends_at_s):
-                line.claimed += request.max_messages
+                line.claimed += wanted
                 try:
-                    response, is_stored = await self._lease(command)
+                    answer = await self._lease(request, write)
                 finally:
-                    line.claimed -= request.max_messages
+                    line.claimed -= wanted
                     line.wake_first()
-                if is_stored:
-                    return response
-                line.retry_at_s = clock() + _EARLY_S
+                if answer is not None:
+                    return answer
+                line.retry_at_s = asyncio.get_running_loop().time() + _EARLY_S
         return None
 
     @contextmanager
-    def _line_of(self, device: tuple[str, str]) -> Iterator[_Line]:
+    def _line_of(self, device: Device) -> Iterator[_Line]:
         line = self._lines.setdefault(device, _Line())
         line.calls += 1
         try:
@@ -149,10 +173,12 @@ class Leasing:
             if not line.calls:
                 del self._lines[device]
 
-    async def _wait_in_line(self, line: _Line, device: tuple[str, str], ends_at_s: float) -> bool:
+    async def _wait_in_line(self, line: _Line, device: Device, ends_at_s: float) -> bool:
         """Waits until the call is the first in line and should propose a lease. Returns False if its wait
         ends or the node stops. Raises RequestError."""
         node, clock = self._node, asyncio.get_running_loop().time
+        if clock() >= ends_at_s:
+            return False
         woken = Wakeup(node.pacer)
 
         def on_change() -> None:
@@ -175,70 +201,27 @@ class Leasing:
             del line.waiting[woken]
             line.wake_first()
 
-    def _ready_at_s(self, line: _Line, device: tuple[str, str], now_s: float) -> float | None:
+    def _ready_at_s(self, line: _Line, device: Device, now_s: float) -> float | None:
         """Returns the loop time at which a further lease can succeed, or None if the queue must change
         first. Raises RequestError."""
         node = self._node
         if (refusal := node.cells.node_refusal) is not None:
             raise refusal
         check_served(node)
-        if not has_device(node.state, *device):
-            return now_s  # the lease reports it
-        row = queues.find(node.state, *device)
-        if row.next_seq - 1 - max(row.leased_seq, row.ack_floor) > line.claimed:
+        if self._new_messages(device) > line.claimed or self._is_refused(device):
             return now_s
-        if line.claimed or not row.lease_due_ms:
-            return None
-        return max(line.retry_at_s, now_s + (row.lease_due_ms - node.time_ms()) / 1_000)
+        delay_ms = None if line.claimed else self._until_return_ms(device)
+        return None if delay_ms is None else max(line.retry_at_s, now_s + delay_ms / 1_000)
 
-    async def _lease(self, command: Command) -> tuple[LeaseMessagesResponse, bool]:
-        """Proposes a lease, and reads those of its messages that it still holds. Also returns whether it took
-        any: its result is then stored, and repeating it can lease no others. Raises RequestError."""
-        node, request = self._node, command.user_data.lease_messages
-        answer = await node.write(command.SerializeToString(), grows_state=False, work=work_of(request))
-        assert isinstance(answer.result, UserDataResult), answer
-        result = answer.result.response
-        assert isinstance(result, LeaseMessagesResult), result
+    async def _lease(self, request: LeaseMessagesRequest, write: Write) -> Answer | None:
+        """Proposes a lease, and waits until this node has applied it. Returns None if it had neither results
+        nor messages: it is then not stored, and can be repeated. Raises RequestError."""
+        node = self._node
+        answer = await node.write(write.command, grows_state=False, work=write.work)
+        if answer.result == _NOTHING and not has_results(request):
+            return None
         try:
             await node.at_least(answer.revision)
-            check_served(node)
         except RequestError as error:
             raise error.in_doubt() from None
-        state, key, now_ms = node.state, keys.queue_key(request.user_id, request.device_id), node.time_ms()
-        row = queues.find_by_key(state, key)
-        response = self._response(request.user_id, request.device_id, answer.revision)
-        response.lost_seqs.extend(result.lost_seqs)
-        until_ms = now_ms
-        for seq in result.seqs[:]:
-            lease = message_leases.find(state, key, seq)
-            if lease is not None and lease.revision == answer.revision and lease.until_ms > now_ms:
-                entry, until_ms = decode_entry(state.get(keys.entry_key(key, seq)) or b""), lease.until_ms
-                message = queues.encoded_message(state, entry)
-                response.deliveries.add().MergeFromString(
-                    queues.encoded_delivery(row, seq, entry, message, False)
-                )
-        if response.deliveries:
-            response.lease_revision = answer.revision
-            response.remaining.FromMilliseconds(until_ms - now_ms)
-        return response, bool(result.seqs)
-
-
-def _command_of(request: LeaseMessagesRequest) -> Command:
-    """Validates a request and returns its command. That omits the wait, which a retry may shorten. Raises
-    RequestError."""
-    if request.HasField("lease_duration"):
-        check_duration("lease_duration", request.lease_duration, 1, MESSAGE_LEASE_S_MAX)
-    leasing = LeaseMessagesCommand(
-        user_id=request.user_id,
-        device_id=request.device_id,
-        max_messages=request.max_messages or 1,
-        lease_ms=request.lease_duration.ToMilliseconds() or MESSAGE_LEASE_MS_DEFAULT,
-        previous_lease_revision=request.previous_lease_revision,
-        seqs=request.seqs,
-        nacks=request.nacks,
-    )
-    check_lease(leasing)
-    leasing.DiscardUnknownFields()
-    command = Command(user_data={"lease_messages": leasing})
-    rules.set_request_id(command, request.request_id)
-    return command
+        return answer

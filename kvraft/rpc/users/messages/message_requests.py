@@ -15,6 +15,7 @@ from kvraft.api.errors import RequestError
 from kvraft.api.limits import (
     FILE_NAME_BYTES_MAX,
     LEASED_MESSAGES_MAX,
+    MESSAGE_LEASE_MS_DEFAULT,
     MESSAGE_LEASE_S_MAX,
     MIME_TYPE_BYTES_MAX,
     PAYLOAD_BYTES_MAX,
@@ -22,11 +23,13 @@ from kvraft.api.limits import (
 )
 from kvraft.api.media_uris import NOT_IN_FILE_NAME
 from kvraft.api.protowire import Writer
+from kvraft.internal.v1.command_pb2 import Command
 from kvraft.machine import features, fields
 from kvraft.machine.plain import Outgoing, of_send_request
+from kvraft.machine.users.messages.leasing import work_of
 from kvraft.machine.work import RECIPIENT_WORK
-from kvraft.rpc.core.rules import Write, check_most, invalid
-from kvraft.rpc.users.messages.receive_requests import check_nack
+from kvraft.rpc.core.rules import Write, check_most, invalid, set_request_id
+from kvraft.rpc.users.messages.receive_requests import PULL_WAIT_S_MAX, check_nack, seconds
 from kvraft.rpc.validation import feature_level
 from kvraft.rpc.validation.checks import (
     check_bytes,
@@ -300,16 +303,37 @@ def check_batched_acknowledgement(request: message_pb2.AcknowledgeMessagesReques
         raise invalid("lease_revision", "is required to extend or release a lease")
 
 
+def lease_command(request: message_pb2.LeaseMessagesRequest) -> Write:
+    """Validates a LeaseMessages and returns its command. That omits the wait, which a retry may shorten."""
+    seconds("wait", request.wait, PULL_WAIT_S_MAX)
+    duration = request.lease_duration
+    if request.HasField("lease_duration"):
+        check_duration("lease_duration", duration, 1, MESSAGE_LEASE_S_MAX)
+    command = Command()
+    leasing = command.user_data.lease_messages
+    leasing.user_id, leasing.device_id = request.user_id, request.device_id
+    leasing.max_messages = request.max_messages or 1
+    leasing.lease_ms = duration.ToMilliseconds() or MESSAGE_LEASE_MS_DEFAULT
+    leasing.previous_lease_revision = request.previous_lease_revision
+    leasing.seqs.extend(request.seqs[:])
+    leasing.nacks.extend(request.nacks[:])
+    check_lease(leasing)
+    leasing.DiscardUnknownFields()
+    set_request_id(command, request.request_id)
+    return Write(command.SerializeToString(), False, work_of(leasing))
+
+
 @validator(message_pb2.LeaseMessagesCommand)
 def check_lease(command: message_pb2.LeaseMessagesCommand) -> None:
     """Checks the command of a LeaseMessages."""
     check_fields(command)
     check_most("max_messages", command.max_messages, LEASED_MESSAGES_MAX)
-    if (command.seqs or command.nacks) and not command.previous_lease_revision:
+    seqs, nacks = command.seqs[:], command.nacks[:]  # iterating over a repeated field is slower
+    if (seqs or nacks) and not command.previous_lease_revision:
         raise invalid("previous_lease_revision", "is required with `seqs` or `nacks`")
-    _check_seqs("seqs", command.seqs)
-    _check_seqs("nacks", [nack.seq for nack in command.nacks])
-    for position, nack in enumerate(command.nacks):
+    _check_seqs("seqs", seqs)
+    _check_seqs("nacks", [nack.seq for nack in nacks])
+    for position, nack in enumerate(nacks):
         check_nack(f"nacks[{position}]", nack)
 
 

@@ -26,6 +26,8 @@ def queue(user_id: str, device_id: str, row: QueueRow) -> message_pb2.Queue:
         scheduled=row.scheduled,
         dead_letters=row.dead_letters,
         attempts=row.attempts,
+        jobs=row.jobs,
+        job_bytes=row.job_bytes,
     )
 
 

@@ -10,15 +10,21 @@ from typing import Any
 
 import pytest
 
+from kvraft.api.limits import DAY_MS
 from kvraft.client import Aborted, AlreadyExists, Client, Job, NotFound, OutgoingMessage, SyncClient
 from kvraft.client.messaging import worker
+from kvraft.internal.v1.command_pb2 import Command
 from kvraft.machine.users.core.registry import COMMANDS
-from kvraft.machine.users.queues import dead_letters
+from kvraft.machine.users.queues import dead_letters, queues
 from kvraft.rpc.users.admin.message_lookup import Lookup
 from kvraft.rpc.users.delivery.leasing import Leasing
+from kvraft.v1.message_pb2 import LeaseMessagesRequest, LeaseMessagesResponse
 from tests.cluster.support.harness import eventually
 from tests.support.fakes.one_node import OneNode
+from tests.support.fakes.servers import needs_nghttp2
 from tests.unit.client.messaging.test_messages import with_client
+
+KEY = {"idempotency_key": bytes(16)}
 
 
 async def until(condition: Callable[[], bool]) -> None:
@@ -40,6 +46,11 @@ def working(client: Client, **options: Any) -> aclosing[AsyncGenerator[Job, None
 
 async def attempts(client: Client) -> list[int]:
     return [each.attempt for each in (await client.messages.pull("bob", "phone")).deliveries]
+
+
+async def lease(client: Client, **fields: Any) -> LeaseMessagesResponse:
+    request = LeaseMessagesRequest(user_id="bob", device_id="phone", **fields)
+    return await client._failover.call(worker._LEASE, request)
 
 
 def count_leases(monkeypatch: pytest.MonkeyPatch) -> list[object]:
@@ -200,6 +211,93 @@ def test_polling_an_empty_queue_writes_nothing(monkeypatch: pytest.MonkeyPatch) 
     leases = count_leases(monkeypatch)
     with_client(scenario)
     assert leases == []
+
+
+@needs_nghttp2
+def test_a_lease_with_results_needs_no_task(monkeypatch: pytest.MonkeyPatch) -> None:
+    async def scenario(_: OneNode, client: Client) -> None:
+        await add(client, 2)
+        first = await lease(client)
+        monkeypatch.delattr(Leasing, "serve")
+        second = await lease(client, previous_lease_revision=first.lease_revision, seqs=[1], request_id=KEY)
+        assert [each.seq for each in second.deliveries] == [2]
+
+    with_client(scenario)
+
+
+def test_an_idle_worker_writes_nothing_while_others_hold_jobs(monkeypatch: pytest.MonkeyPatch) -> None:
+    async def scenario(served: OneNode, client: Client) -> None:
+        await add(client, 2)
+        first = await lease(client, lease_duration={"seconds": 1})
+        await lease(client, previous_lease_revision=first.lease_revision, seqs=[1])
+        leases.clear()
+        assert not (await lease(client, request_id=KEY)).deliveries
+        served.node.wall_ms += 1_000  # the end of the first lease
+        assert not (await lease(client, request_id=KEY, wait={"nanos": 1_000_000})).deliveries
+        assert leases == []
+
+    leases = count_leases(monkeypatch)
+    with_client(scenario)
+
+
+@pytest.mark.parametrize("is_numbered", [False, True])
+def test_a_retry_gets_its_lease_although_no_job_is_available(*, is_numbered: bool) -> None:
+    async def scenario(served: OneNode, client: Client) -> None:
+        await add(client, 1)
+        request_id: dict[str, Any] = KEY
+        if is_numbered:
+            registered = await served.node.write(
+                Command(register_client={}).SerializeToString(), grows_state=True
+            )
+            request_id = {"client_id": registered.revision, "sequence": 1}
+        first, retried = [await lease(client, request_id=request_id) for _ in range(2)]
+        assert [each.seq for each in retried.deliveries] == [1]
+        assert retried.lease_revision == first.lease_revision
+
+    with_client(scenario)
+
+
+@pytest.mark.parametrize("result", [{"seqs": [1]}, {"nacks": [{"seq": 1, "delay": {"seconds": 60}}]}])
+@pytest.mark.parametrize("has_new_job", [False, True])
+def test_a_retry_does_not_report_its_own_results_as_lost(
+    result: dict[str, Any], *, has_new_job: bool
+) -> None:
+    async def scenario(_: OneNode, client: Client) -> None:
+        await add(client, 1)
+        request = result | {
+            "previous_lease_revision": (await lease(client)).lease_revision,
+            "request_id": KEY,
+        }
+        assert (await lease(client, **request)).lost_seqs == []
+        if has_new_job:
+            await add(client, 1)
+        assert (await lease(client, **request)).lost_seqs == []
+
+    with_client(scenario)
+
+
+@pytest.mark.parametrize(
+    ("message_id", "outcome"), [("old 5", "QUEUED"), ("old 350", "UNKNOWN"), ("never sent", "UNKNOWN")]
+)
+def test_a_lookup_reads_only_the_start_of_an_old_backlog(
+    monkeypatch: pytest.MonkeyPatch, message_id: str, outcome: str
+) -> None:
+    async def scenario(served: OneNode, client: Client) -> None:
+        await client.messages.send_many(
+            [
+                OutgoingMessage(sender_id="app", to="bob", text="x", message_id=f"old {each}")
+                for each in range(400)
+            ]
+        )
+        monkeypatch.setattr(queues, "MESSAGES_MAX", 20)
+        (recent,) = (await client.admin.lookup_message("app", "never sent", to="bob")).devices
+        assert recent.outcome.name == "NOT_FOUND"
+        served.node.wall_ms += 2 * DAY_MS
+        await add(client, 1)
+        (old,) = (await client.admin.lookup_message("app", message_id, to="bob")).devices
+        assert old.outcome.name == outcome
+
+    with_client(scenario)
 
 
 def test_a_lookup_does_not_read_the_backlog(monkeypatch: pytest.MonkeyPatch) -> None:

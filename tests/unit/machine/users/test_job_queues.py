@@ -15,7 +15,7 @@ from kvraft.machine.users.core.space import UserSpace
 from kvraft.machine.users.messages import leasing
 from kvraft.machine.users.queues import dead_letters, message_leases, queue_quotas, queue_removals, queues
 from kvraft.machine.users.queues.dead_letters import ATTEMPTS_MAX
-from kvraft.v1 import admin_pb2, message_pb2, session_pb2
+from kvraft.v1 import admin_pb2, message_pb2, push_pb2, session_pb2
 from tests.unit.machine.users.message_store import MessageStore, check_laws
 from tests.unit.machine.users.test_check import findings
 
@@ -192,6 +192,14 @@ def test_a_request_id_is_used_up_only_by_a_lease_with_jobs(pool: Pool) -> None:
     assert (retried.revision, retried.result) == (first.revision, first.result)
 
 
+def test_a_receipt_for_a_job_can_go_to_its_own_queue(pool: Pool) -> None:
+    pool.send(sender_id="bob", sender_device_id="", request_receipt=True)
+    pool.add(1)
+    revision, seqs = pool.lease()
+    assert pool.lease(previous_lease_revision=revision, seqs=seqs)[1] == [2]
+    assert pool.seqs() == [2, 3]
+
+
 def test_the_check_finds_a_lease_that_no_worker_would_find() -> None:
     store = Pool()
     store.add(1)
@@ -233,6 +241,10 @@ def use(pool: Pool, how: str) -> None:
     if how == "pull":
         pool.add(1)
         pool.acknowledge(1)
+    elif how == "push token":
+        pool.do(
+            "set_push_token", push_pb2.SetPushTokenRequest(**QUEUE, token={"provider": "apns", "token": "t"})
+        )
     elif how == "login":
         pool.do("register_device", session_pb2.RegisterDeviceRequest(**QUEUE, login_time={"seconds": 1_000}))
     else:
@@ -241,7 +253,7 @@ def use(pool: Pool, how: str) -> None:
             pool.do("close_session", session_pb2.CloseSessionRequest(**QUEUE, epoch=opened.session.epoch))
 
 
-@pytest.mark.parametrize("how", ["session", "closed session", "pull", "login"])
+@pytest.mark.parametrize("how", ["session", "closed session", "pull", "login", "push token"])
 def test_relayed_messages_to_a_person_keep_their_share(
     pool: Pool, monkeypatch: pytest.MonkeyPatch, how: str
 ) -> None:

@@ -208,6 +208,9 @@ class Scenario:
         await self.ok(
             "AcknowledgeMessages", lease_revision=leased.lease_revision or 1, extend_seqs=[2], **device
         )
+        results = {"previous_lease_revision": leased.lease_revision or 1, "nacks": [{"seq": 2}]}
+        await self.ok("LeaseMessages", **results, **device)
+        await self.fails("DEVICE_NOT_FOUND", "LeaseMessages", **results, user_id="dan", device_id="web")
         await self.ok("RedriveDeadLetters", **device)
         await self.ok("DeleteDeadLetters", **device)
         await self.fails("DEVICE_NOT_FOUND", "PurgeQueue", user_id="dan", device_id="web")
