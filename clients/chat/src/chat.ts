@@ -2,6 +2,7 @@
 import { check, isString, uriOf, userIdsOf } from "./arguments.js";
 import { notify, randomId, within } from "./async.js";
 import type { EncryptionModule } from "./cipher.js";
+import { changeOptions } from "./commands.js";
 import { createConversation } from "./conversation.js";
 import { type Databases, databasesOf } from "./databases.js";
 import { Devices } from "./devices.js";
@@ -9,6 +10,7 @@ import { Engine } from "./engine.js";
 import { ChatError } from "./errors.js";
 import { closedError, errorRow, ignoring, storageError } from "./failures.js";
 import { Files, type LocalFiles } from "./files.js";
+import { BlockScope } from "./gen/kvraft/v1/contact_pb.js";
 import { checkGuess, type Identity, identify } from "./identity.js";
 import type { Arrival } from "./inbox.js";
 import {
@@ -321,9 +323,8 @@ export async function assemble(
     removeContact: (contactId) => tabs.run("removeContact", contactId),
     async setBlocked(peerId, isBlocked, options) {
       check(isString(peerId) && peerId, "Pass the user's ID.");
-      const block = { type: "block", isBlocked, coversGroups: Boolean(options?.groups) } as const;
-      const mustBeSent = Boolean(sending.unsent);
-      await tabs.run("change", { id: randomId(), conversation: keyOf({ peerId }), ...block }, { mustBeSent });
+      const scope = options?.groups ? BlockScope.DIRECT_AND_GROUPS : undefined;
+      await tabs.run("setBlocked", peerId, isBlocked, scope, changeOptions(Boolean(sending.unsent)));
     },
     setPresenceVisibility: (visibility) => tabs.run("setPresenceVisibility", visibility),
     refreshAccount: () => tabs.run("refreshAccount"),

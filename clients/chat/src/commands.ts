@@ -1,6 +1,7 @@
 // What the application can ask of the leading tab. Arguments and results are structured-cloneable.
 //
 // Every command except `call` is safe to repeat, as happens after a reconnect or when another tab takes over.
+// A tab can stay open across an upgrade, so a command keeps its name, and new arguments are last and optional.
 import { base64Encode } from "@bufbuild/protobuf/wire";
 import { check } from "./arguments.js";
 import { backoff, randomId } from "./async.js";
@@ -8,6 +9,7 @@ import { changeOfMessage, messageGone, nextPosition, withText } from "./changes.
 import type { Engine, Link } from "./engine.js";
 import { ChatError } from "./errors.js";
 import { asChatError, errorOfRow, ignoring, inDoubt, mayBeApplied, storageError } from "./failures.js";
+import { BlockScope } from "./gen/kvraft/v1/contact_pb.js";
 import { ContentType } from "./gen/kvraft/v1/message_pb.js";
 import { isLoggedOut, revocationOf } from "./logout.js";
 import { dismissLosses } from "./losses.js";
@@ -50,10 +52,8 @@ import {
 
 const TIMEOUT_MS = 10_000;
 
-/** `mustBeSent`: the chat has no storage, so only the server can keep the change. */
-type ChangeOptions = { mustBeSent: boolean };
-/** `mustEncrypt` is the calling tab's choice, whose options may differ. */
-type EditOptions = ChangeOptions & { mustEncrypt: boolean };
+/** Returns the options of a new change. `mustBeSent`: the chat has no storage, so only the server can keep it. */
+export const changeOptions = (mustBeSent = false) => ({ id: randomId(), mustBeSent });
 
 /** Whether the server may have a message of the outbox, or is about to. */
 const mayHaveArrived = ({ isInDoubt, attemptTime, error }: OutboxRow) => Boolean(isInDoubt || (attemptTime && !error));
@@ -197,7 +197,14 @@ export class Commands {
     return this.#online(({ synchronizer }) => synchronizer.loadAccount());
   }
 
-  async edit(id: string, key: string, messageId: string, text: string, options: EditOptions): Promise<void> {
+  /** `mustEncrypt` is the calling tab's choice, whose options may differ. */
+  async edit(
+    key: string,
+    messageId: string,
+    text: string,
+    mustEncrypt: boolean,
+    options = changeOptions(),
+  ): Promise<void> {
     const { store, userId: senderId } = this.#engine.model;
     if (!store.isOpen(key)) await store.open([key]);
     const queued = store.get(OUTBOX, messageId);
@@ -208,7 +215,7 @@ export class Commands {
     const pending = changeOfMessage(store, key, messageId, senderId);
     if (!body || pending?.type === "delete") throw messageGone();
     check(text || body.media, "Only a caption can be empty.");
-    if (!secret && (options.mustEncrypt || this.#engine.encryption?.encrypts(idOf(key))))
+    if (!secret && (mustEncrypt || this.#engine.encryption?.encrypts(idOf(key))))
       throw new ChatError("ENCRYPTION_FAILED", "The message is not encrypted, so its new text would not be either.");
     const edited = withText(body, text);
     // With encryption, the same text again reaches the devices that could not read it.
@@ -221,26 +228,34 @@ export class Commands {
       if (!(await store.flush())) throw inDoubt(storageError("the edit is only in memory"));
       return;
     }
-    const target = { id, conversation: key, messageId, senderId, revision: row?.revision };
-    await this.change({ ...target, type: "edit", text, isEncrypted: Boolean(secret) }, options);
+    const target = { conversation: key, messageId, senderId, revision: row?.revision };
+    await this.#change({ ...target, type: "edit", text, isEncrypted: Boolean(secret) }, options);
   }
 
-  async delete(id: string, key: string, messageId: string, senderId: string, options: ChangeOptions): Promise<void> {
+  async delete(key: string, messageId: string, senderId: string, options = changeOptions()): Promise<void> {
     const { store } = this.#engine.model;
     if (!store.isOpen(key)) await store.open([key]);
     if (store.get(OUTBOX, messageId)) return this.discard(messageId);
     const { revision } = this.#find(key, messageId, senderId);
-    await this.change({ id, conversation: key, type: "delete", messageId, senderId, revision }, options);
+    await this.#change({ conversation: key, type: "delete", messageId, senderId, revision }, options);
+  }
+
+  mute(key: string, until: number | undefined, options = changeOptions()): Promise<void> {
+    return this.#change({ conversation: key, type: "mute", until }, options);
+  }
+
+  setBlocked(peerId: string, isBlocked: boolean, scope?: BlockScope, options = changeOptions()): Promise<void> {
+    const coversGroups = scope === BlockScope.DIRECT_AND_GROUPS;
+    return this.#change({ conversation: `u${peerId}`, type: "block", isBlocked, coversGroups }, options);
   }
 
   /** Puts a change into the outbox. Unless the chat is offline, it then waits for the outcome until the timeout. */
-  async change(change: NewChange, { mustBeSent }: ChangeOptions): Promise<void> {
+  async #change(change: NewChange, { id, mustBeSent }: ReturnType<typeof changeOptions>): Promise<void> {
     const { store } = this.#engine.model;
-    const { id } = change;
     const { state, error } = store.get(STATUS) ?? {};
     if (state === "stopped" && error) throw errorOfRow(error);
     const order = nextPosition(store.rows(UNSENT_CHANGES));
-    store.set(UNSENT_CHANGES, id, store.get(UNSENT_CHANGES, id) ?? { ...change, order });
+    store.set(UNSENT_CHANGES, id, store.get(UNSENT_CHANGES, id) ?? { ...change, id, order });
     const deadline = Date.now() + (state === "offline" && !mustBeSent ? 0 : TIMEOUT_MS);
     const refusal = await this.#engine.settled(UNSENT_CHANGES, id, deadline).catch(ignoring("OFFLINE"));
     if (refusal) {

@@ -4,6 +4,7 @@ import { check, isBytes, isString, refOf, retained, userIdsOf } from "./argument
 import { randomId } from "./async.js";
 import type { EncryptionModule } from "./cipher.js";
 import { serverNow } from "./clock.js";
+import { changeOptions } from "./commands.js";
 import { closedError } from "./failures.js";
 import type { LocalFiles } from "./files.js";
 import { type Draft, idOf, type OutboxRow, PREPARING } from "./records.js";
@@ -77,10 +78,6 @@ export function createConversation(
     return id;
   }
 
-  function muteUntil(until: number | undefined): Promise<void> {
-    return tabs.run("change", { id: randomId(), conversation: key, type: "mute", until }, { mustBeSent });
-  }
-
   function groupId(): string {
     check(id.groupId, "This conversation is not a group.");
     return id.groupId;
@@ -139,15 +136,15 @@ export function createConversation(
     async edit(messageId, text) {
       check(isString(text), "`text` must be a string.");
       checkPayload(utf8(text));
-      await tabs.run("edit", randomId(), key, messageId, text, { mustBeSent, mustEncrypt: encrypts() });
+      await tabs.run("edit", key, messageId, text, encrypts(), changeOptions(mustBeSent));
     },
-    delete: (messageId, senderId = userId) => tabs.run("delete", randomId(), key, messageId, senderId, { mustBeSent }),
+    delete: (messageId, senderId = userId) => tabs.run("delete", key, messageId, senderId, changeOptions(mustBeSent)),
     loadOlder: () => tabs.run("loadOlder", key),
     async mute(until = INDEFINITELY) {
       check(Number(until) > Date.now(), "`until` must be a time in the future, not a duration.");
-      await muteUntil(Math.min(Number(until), INDEFINITELY));
+      await tabs.run("mute", key, Math.min(Number(until), INDEFINITELY), changeOptions(mustBeSent));
     },
-    unmute: () => muteUntil(undefined),
+    unmute: () => tabs.run("mute", key, undefined, changeOptions(mustBeSent)),
     setDisappearAfter: (milliseconds) => tabs.run("setDisappearAfter", key, milliseconds || undefined),
     updateGroup: async ({ title, adminsOnly }) => tabs.run("updateGroup", groupId(), { title, adminsOnly }),
     addMembers: async (userIds) => tabs.run("addMembers", groupId(), userIdsOf(userIds)),

@@ -180,10 +180,9 @@ export class Model {
     this.update(key, settingsOf(change.settings));
     if (group) {
       const role = ROLES.find((name) => group.role === `GROUP_ROLE_${name.toUpperCase()}`) ?? "member";
-      const { title, adminsOnly, memberCount } = group;
-      const revision = Number(group.modRevision);
+      const { title, adminsOnly, modRevision } = group;
       const disappearAfter = millisOf(group.disappearAfter);
-      this.update(key, { title, disappearAfter, group: { role, adminsOnly, revision, memberCount } });
+      this.update(key, { title, disappearAfter, group: { role, adminsOnly, revision: Number(modRevision) } });
     } else if (key[0] === "g") {
       const title = rowOf(conversation?.lastEntry ?? { revision: 0n })?.title ?? this.conversation(key).title ?? "";
       this.update(key, { title, group: undefined });

@@ -118,10 +118,9 @@ export async function refresh(session: Session, key: string, replay: () => void)
     const members = await listMembers(socket, groupId).catch(ignoring(...NOT_A_MEMBER));
     const { role } = members?.find((member) => member.userId === userId) ?? membership;
     if (group) {
-      const { title, adminsOnly, memberCount } = group;
-      const revision = Number(group.modRevision);
+      const { title, adminsOnly, modRevision } = group;
       const disappearAfter = millisOf(group.disappearAfter);
-      model.update(key, { title, disappearAfter, group: { role, adminsOnly, revision, memberCount } });
+      model.update(key, { title, disappearAfter, group: { role, adminsOnly, revision: Number(modRevision) } });
     }
   }
   await model.store.open([key]);

@@ -56,7 +56,7 @@ export interface ConversationRow {
   /** A group's title. It outlasts the membership. */
   title?: string;
   /** Set while the user is a member. `revision` is that of the last change to the group. */
-  group?: { role: Role; adminsOnly: boolean; revision: number; memberCount?: number };
+  group?: { role: Role; adminsOnly: boolean; revision: number };
   // These let a start do without the entries.
   /** Maintained by the store, as of its last write. */
   preview?: Preview;
@@ -207,7 +207,7 @@ export interface OutboxRow {
 type Target = { messageId: string; senderId: string; revision?: number };
 
 /** A block belongs to the direct conversation with its user. */
-export type NewChange = { id: string; conversation: string } & (
+export type NewChange = { conversation: string } & (
   | ({ type: "edit"; text: string; isEncrypted: boolean } & Target)
   | ({ type: "delete" } & Target)
   | { type: "mute"; until?: number }
@@ -215,6 +215,7 @@ export type NewChange = { id: string; conversation: string } & (
 );
 
 export type ChangeRow = NewChange & {
+  id: string;
   order: number;
   /** Whether it has been given to the server, which may have applied it. */
   isAttempted?: true;

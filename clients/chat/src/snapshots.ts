@@ -200,14 +200,13 @@ export class Snapshots {
 
   /** Returns how far an own message has come. A marker covers only the messages that reached its user. */
   #receipts(key: string, revision: number): Pick<Message, "status" | "readBy"> {
-    const { markers, deliveredThrough, dropped = [], group } = this.conversation(key);
+    const { markers, deliveredThrough, dropped = [] } = this.conversation(key);
     const blockers = dropped.flatMap(([user, first, last]) => (first <= revision && revision <= last ? user : []));
     const joined = this.#store.entries(key).joinedAfter(revision);
     const hasReceived = (user: string) => !joined.has(user) && !blockers.includes(user);
     const readBy = markers.flatMap(([user, read]) => (read >= revision && hasReceived(user) ? user : []));
-    const otherCount = (group?.memberCount ?? 0) - 1 - joined.size;
-    const hasReachedNobody = blockers.length > 0 && blockers.length >= otherCount;
-    const isDelivered = deliveredThrough >= revision && !hasReachedNobody;
+    // The delivery marker names no member, so it may be a blocker's receipt of a later message.
+    const isDelivered = deliveredThrough >= revision && !blockers.length;
     return { status: readBy.length ? "read" : isDelivered ? "delivered" : "sent", readBy };
   }
 

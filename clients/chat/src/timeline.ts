@@ -26,7 +26,7 @@ function affected(before: ConversationRow, after: ConversationRow): Range[] {
     pairs.push(moved.flatMap((user) => [was.get(user) ?? 0, is.get(user) ?? 0]));
   }
   const dropped = [before.dropped ?? [], after.dropped ?? []];
-  if (String(dropped[0]) !== String(dropped[1]) || before.group?.memberCount !== after.group?.memberCount)
+  if (String(dropped[0]) !== String(dropped[1]))
     for (const [, first, last] of dropped.flat()) pairs.push([first - 1, last]);
   return pairs
     .map((each): Range => [Math.min(...each) + 1, Math.max(...each)])

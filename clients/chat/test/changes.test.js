@@ -138,18 +138,19 @@ test("receipts do not cover the messages that a block has dropped", async (t) =>
   assert.deepEqual(statuses(bob), ["read", "sent", "read"]);
 });
 
-for (const [memberCount, status] of [
-  [2, "sent"],
-  [3, "delivered"],
+for (const [readBy, status] of [
+  [[], "sent"],
+  [["cy"], "read"],
 ]) {
-  test(`in a group of ${memberCount}, a message that one member's block has dropped is ${status}`, async (t) => {
+  test(`a group message that one member's block has dropped is ${status} with ${readBy.length} other readers`, async (t) => {
     const gateway = new Gateway(t);
     const target = { case: "groupId", value: "team" };
     const droppedMessages = [{ userId: "bob", firstRevision: 1n, lastRevision: 1n }];
     const lastEntry = own(1, "dropped", { destination: target });
     const change = listed({ conversation: target, lastEntry, deliveredRevision: 2n, droppedMessages });
-    gateway.snapshot = [{ ...change, group: { memberCount }, readMarkers: [{ userId: "bob", readRevision: 2n }] }];
+    const readMarkers = ["bob", ...readBy].map((userId) => ({ userId, readRevision: 2n }));
+    gateway.snapshot = [{ ...change, group: { memberCount: 3 }, readMarkers }];
     const { lastMessage } = (await gateway.open()).conversations.get()[0];
-    assert.deepEqual([lastMessage.status, lastMessage.readBy], [status, []]);
+    assert.deepEqual([lastMessage.status, lastMessage.readBy], [status, readBy]);
   });
 }

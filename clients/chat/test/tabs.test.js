@@ -217,3 +217,21 @@ test("a block can include groups, and the account shows that", async (t) => {
   await chat.setBlocked("eve", false, { groups: true });
   assert.deepEqual(lists(), [["cid"], undefined]);
 });
+
+test("the leader runs the changes of a tab that has loaded the SDK of 0.9.0", async (t) => {
+  const { gateway, tabs } = await openTabs(t, 1);
+  const id = await tabs[0].bob.send("old");
+  await settle();
+  const channel = new BroadcastChannel('kvraft-chat ["http://gateway.test","ann",null]');
+  channel.onmessage = () => {};
+  for (const [method, name, ...args] of [
+    ["EditMessage", "edit", "ubob", id, "new", false],
+    ["DeleteMessage", "delete", "ubob", id, "ann"],
+    ["UpdateConversationSettings", "mute", "ubob", undefined],
+    ["BlockUser", "setBlocked", "bob", true, undefined],
+  ]) {
+    channel.postMessage({ type: "command", id: name, name, args });
+    await settle();
+    assert.equal(gateway.requests(method).length, 1, method);
+  }
+});

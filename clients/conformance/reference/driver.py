@@ -126,8 +126,6 @@ def view(client: Client, conversation: Conversation, entry: Entry) -> Json:
         for each in conversation.dropped
         if each.first_revision <= entry.revision <= each.last_revision
     }
-    other_count = conversation.group.member_count - 1 if conversation.group else 1
-    has_reached_nobody = bool(blockers) and len(blockers) >= other_count
     readers = {user for user, at in conversation.markers.items() if mine and at >= entry.revision}
     return {
         "revision": str(entry.revision),
@@ -140,6 +138,6 @@ def view(client: Client, conversation: Conversation, entry: Entry) -> Json:
             {"value": value.decode(), "count": count, "own": value == entry.own}
             for value, count in sorted(entry.counts.items(), key=lambda item: (-item[1], item[0]))
         ],
-        "delivered": mine and is_delivered and not has_reached_nobody,
+        "delivered": mine and is_delivered and not blockers,
         "readBy": sorted(readers - blockers),
     }
