@@ -29,6 +29,8 @@ class ScriptedGateway:
         self.revision = self._conversations = conversations
         self.watched: list[str] = []
         """The users whose presence the page watches."""
+        self.overloaded: set[str] = set()
+        """The methods whose calls are refused for now."""
         self.later_pages = asyncio.Event()
         """While it is clear, only the first page of conversations arrives."""
         self.later_pages.set()
@@ -88,6 +90,9 @@ class ScriptedGateway:
         self._acknowledged = max(self._acknowledged, frame.acknowledge_through_seq)
         self._has_acknowledged.set()
         for call in frame.calls:
+            if call.method in self.overloaded:
+                self._send(results=[{"id": call.id, "error": {"reason": "OVERLOADED", "applied": "no"}}])
+                continue
             response = b""
             if call.method == "Synchronize":
                 page = await self._synchronize(SynchronizeRequest.FromString(call.request))

@@ -84,7 +84,11 @@ class Story:
         self.ann = Device(await self.site.browser.new_page())
         await self.ann.page.goto(self.site.url)
         await expect(self.ann.page.get_by_label("User name").first).to_be_focused()
-        await self.ann.page.keyboard.type("ann\n" if self.site.release else "ann\tlaptop\n")
+        await self.ann.page.keyboard.type("ann")
+        if not self.site.release:
+            await self.ann.page.keyboard.press("Tab")
+            await self.ann.page.keyboard.type("laptop")
+        await self.ann.page.keyboard.press("Enter")
         await self.ann.has_status("Connected")
         self.phone, self.bob, self.cid = await asyncio.gather(
             self.site.open("ann", "sse", "phone"), self.site.open("bob"), self.site.open("cid")

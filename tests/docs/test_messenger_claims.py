@@ -19,11 +19,15 @@ from tests.cluster.support.fronts import bearer
 from tests.cluster.support.harness import Cluster, eventually
 from tests.docs.messenger import NEEDS_CHROMIUM, PHOTO, Device, WebApp, expect
 from tests.docs.network import Network
+from tests.docs.scripted_gateway import ScriptedGateway
 from tests.docs.test_messenger_offline import STORED, has_stored
 
 pytestmark = NEEDS_CHROMIUM
 
 MIDI = b"MThd\0\0\0\6\0\0\0\1\0\x60MTrk\0\0\0\4\0\xff\x2f\0"
+SCRIPT = b"<script>alert(1)</script>"
+POST_WITH_COOKIES = "(url) => fetch(url, { method: 'POST', mode: 'no-cors', credentials: 'include' })"
+CAN_READ = "(url) => fetch(url, { credentials: 'include' }).then(() => true, () => false)"
 _NUMBERS = count()
 
 
@@ -165,6 +169,51 @@ def test_a_logout_without_a_network_holds_and_completes_later(play: Play) -> Non
     play(story)
 
 
+def test_an_expired_login_keeps_the_outbox_for_the_next_one(play: Play) -> None:
+    async def story(scene: Scene) -> None:
+        await scene.client.sessions.register_device(scene.ann, "tablet")
+        ann = Device(await scene.site.browser.new_page())
+        await ann.page.goto(scene.site.url_behind_network)
+        await ann.page.get_by_label("Device", exact=True).fill("phone")
+        await ann.page.get_by_label("User name").first.fill(scene.ann)
+        await ann.press("Log in")
+        await ann.has_status("Connected")
+        bob = await scene.site.open(scene.bob)
+        await ann.start_chat(scene.bob)
+        await scene.network.disconnect()
+        await ann.has_status("Offline")
+        await ann.say("unsent")
+        await has_stored(ann, "unsent")
+
+        await ann.page.context.clear_cookies()
+        await scene.client.sessions.remove_device(scene.ann, "tablet")  # the phone now needs a new token
+        scene.network.restore()
+        await ann.page.evaluate("dispatchEvent(new Event('online'))")
+        await expect(ann.page.locator("#login .error")).to_contain_text("Your login has ended.")
+        await expect(ann.page.get_by_label("Device", exact=True)).to_have_value("phone")
+        await ann.page.keyboard.type(f"{scene.ann}\n")
+        await bob.has_unread(scene.ann, 1)
+
+    play(story)
+
+
+@pytest.mark.parametrize("host", ["localhost", "127.0.0.1"], ids=["same-site", "cross-site"])
+def test_another_origin_cannot_use_the_login_service(play: Play, host: str) -> None:
+    async def story(scene: Scene) -> None:
+        profile, service = await scene.site.browser.new_profile(bypass_csp=True), scene.site.url
+        query = f"?user={scene.ann}&device=browser"
+        await profile.request.post(f"{service}login{query}")
+        cookies, other = await profile.cookies(), await profile.new_page()
+        await other.goto(scene.site.url_behind_network.replace("localhost", host))
+        for path in (f"logout{query}", "login?user=eve&device=browser"):
+            await other.evaluate(POST_WITH_COOKIES, service + path)
+        assert not await other.evaluate(CAN_READ, f"{service}token{query}")
+        assert await profile.cookies() == cookies
+        assert (await profile.request.get(f"{service}token{query}")).ok
+
+    play(story)
+
+
 @pytest.mark.parametrize("is_open", [True, False], ids=["open", "closed"])
 def test_a_removed_device_stays_removed(play: Play, is_open: bool) -> None:
     async def story(scene: Scene) -> None:
@@ -295,6 +344,22 @@ def test_changes_made_offline_survive_a_reload_and_are_sent(play: Play) -> None:
     play(story)
 
 
+def test_a_change_that_an_overloaded_cluster_delays_shows_as_not_sent(play: Play) -> None:
+    async def story(scene: Scene) -> None:
+        gateway = ScriptedGateway(conversations=1)
+        ann = await gateway.open(await scene.site.browser.new_profile())
+        await ann.select("user1")
+        gateway.overloaded.add("UpdateConversationSettings")
+        await ann.press("Details")
+        await ann.dialog.get_by_label("Mute notifications").check()
+        notices = ann.page.locator("#notices")
+        await expect(notices).to_have_text("user1: your mute is not sent yet.")
+        gateway.overloaded.clear()
+        await expect(notices).to_be_empty()
+
+    play(story)
+
+
 def test_an_offline_edit_that_is_refused_keeps_its_text(play: Play) -> None:
     async def story(scene: Scene) -> None:
         ann = await scene.with_a_chat(url=scene.site.url_behind_network)
@@ -324,6 +389,8 @@ def test_a_file_that_the_browser_cannot_show_is_a_download(play: Play) -> None:
             ("tune.mid", "audio/midi", MIDI, "a document"),
             ("scan.png", "image/png", PHOTO.read_bytes(), "a document"),
             ("film.avi", "video/x-msvideo", b"RIFF\4\0\0\0AVI ", "a photo or video"),
+            ("page.html", "text/html", SCRIPT, "a document"),
+            ("logo.svg", "image/svg+xml", SCRIPT, "a photo or video"),
         ]
         for name, mime_type, content, kind in files:
             await ann.attach(name, mime_type, content, kind)

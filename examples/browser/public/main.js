@@ -40,22 +40,21 @@ async function start(login) {
   const keys = encrypted ? new Keys(userId, deviceId) : undefined;
   const encryption = keys?.encryption(sdk);
   document.body.classList.toggle("encrypted", Boolean(encrypted));
-  const { promise: loginEnded, resolve: onLoginEnded } = Promise.withResolvers();
+  const { promise: expired, resolve: onExpired } = Promise.withResolvers();
   const refreshToken = () =>
     getToken(login).catch((error) => {
-      if (error.reason === "LOGIN_ENDED") onLoginEnded(error.message);
+      if (error.reason === "LOGIN_ENDED") onExpired();
       throw error;
     });
   // The user chooses which device makes room for a seventh.
   const chat = await sdk.connect({ url, userId, deviceId, getToken: hasAuth ? refreshToken : undefined, encryption, replaceIdleDevice: false });
   const drafts = new Drafts(userId, deviceId);
   const endNotifications = setUpNotifications(chat, deviceId, pushKey);
-  const logOut = watchLogin(chat, login, async () => {
+  const logOut = watchLogin(chat, login, expired, async () => {
     drafts.clear();
     keys?.clear();
     await endNotifications?.();
   });
-  loginEnded.then(logOut);
   $("#log-out").onclick = () => logOut();
   // A removed device must not show its chats again.
   await firstAttempt(chat);

@@ -9,9 +9,10 @@ export function showNotices(chat) {
     const button = dismiss && h("button.link", { onclick: () => dismiss().catch(toast) }, "Dismiss");
     return h("p", {}, h("bdi", {}, title), `: ${text} `, button);
   };
-  observe([chat.lostMessages, chat.unsentChanges, chat.status], undefined, (losses, unsent, { state }) => {
-    // Online, a change waits only for a moment.
-    const changes = unsent.filter(({ error }) => error || state !== "online");
+  observe([chat.lostMessages, chat.unsentChanges, chat.status], undefined, (losses, unsent, status) => {
+    // While all is well, a change waits only for a moment.
+    const isDelayed = status.state !== "online" || status.error;
+    const changes = unsent.filter(({ error }) => error || isDelayed);
     fill($("#notices"), [losses, changes], () => [
       ...losses.map((lost) => notice(lost, lossText(lost), () => chat.dismissLostMessages(lost))),
       ...changes.map((change) => notice(change, changeText(change), change.error && (() => chat.dismissChange(change)))),

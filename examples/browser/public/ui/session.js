@@ -6,11 +6,8 @@ import { deviceName, errorText, isLoggedOut, userName } from "./text.js";
 
 const LOGGED_OUT = ["SESSION_REVOKED", "DEVICE_NOT_FOUND"];
 
-// Two browsers with one device name would displace each other.
-function defaultDevice() {
-  if (!localStorage.getItem("device")) localStorage.setItem("device", `browser-${crypto.randomUUID().slice(0, 8)}`);
-  return localStorage.getItem("device");
-}
+// The last login's device may have unsent messages. Two browsers with one device name would displace each other.
+const defaultDevice = () => localStorage.getItem("device") ?? `browser-${crypto.randomUUID().slice(0, 8)}`;
 
 export function showLogin(message = "") {
   const form = $("#login form");
@@ -24,7 +21,9 @@ export function showLogin(message = "") {
     event.preventDefault();
     try {
       const { user, device } = form.elements;
-      const url = await logIn({ user: userName(user.value), device: deviceName(device.value) });
+      const login = { user: userName(user.value), device: deviceName(device.value) };
+      const url = await logIn(login);
+      localStorage.setItem("device", login.device);
       history.replaceState(null, "", url + location.hash);
       location.reload();
     } catch (error) {
@@ -34,8 +33,15 @@ export function showLogin(message = "") {
 }
 
 // Returns `logOut`. It deletes the device's data, also by calling `cleanUp`, and ends the login.
-export function watchLogin(chat, login, cleanUp) {
+// If the login service ends the login instead, which resolves `expired`, the outbox waits for the next login.
+export function watchLogin(chat, login, expired, cleanUp) {
   let isEnding = false;
+
+  expired.then(() => {
+    if (isEnding) return;
+    isEnding = true;
+    chat.close().finally(() => leave("Your login has ended. Log in again."));
+  });
 
   async function logOut(message = "") {
     if (isEnding) return;
