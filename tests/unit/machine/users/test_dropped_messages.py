@@ -5,6 +5,7 @@ from __future__ import annotations
 import pytest
 
 from kvraft.machine.users.accounts import blocks, dropped_messages
+from kvraft.machine.users.core import keys
 from kvraft.v1.message_pb2 import Message
 from tests.unit.machine.users.history_store import GROUP, HistoryStore
 
@@ -40,6 +41,17 @@ def test_the_sender_learns_of_dropped_messages_only_when_the_block_ends(store: H
     assert [each.WhichOneof("event") for each in events] == ["synchronize"]
     store.post("ada", to, "after")
     assert dropped(store, to) == [("bob", first, last)]
+
+
+@DESTINATIONS
+def test_level_8_records_no_dropped_messages(store: HistoryStore, to: str) -> None:
+    store.level = 8
+    store.block("bob", "ada", groups=True)
+    before = store.state.get(keys.blocked_key("bob", "ada"))
+    store.post("ada", to, "dropped")
+    assert store.state.get(keys.blocked_key("bob", "ada")) == before
+    store.unblock("bob", "ada")
+    assert dropped(store, to) == []
 
 
 def test_a_block_that_has_dropped_nothing_leaves_no_trace(store: HistoryStore) -> None:
