@@ -213,3 +213,7 @@ BUDGETS = 9
 """Work counts the bytes that a command removes or replaces, and large deletions take several commands."""
 JOB_QUEUES = 9
 """Workers can lease messages, and a service's jobs have their own limit."""
+AUDITED_DELETIONS = 9
+"""The audit log records an administrator's deletion of data, and the end of a session or lease."""
+BOUNDED_PURGES = 9
+"""A purge can spare the messages that arrived after its caller read the queue."""

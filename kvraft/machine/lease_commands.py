@@ -17,6 +17,7 @@ from kvraft.machine import features, leases, work
 from kvraft.machine.leases import Lease
 from kvraft.machine.results import Failed, GrantLeaseResult, RenewLeasesResult, Result, RevokeLeaseResult
 from kvraft.machine.space import KvSpace
+from kvraft.machine.users import administration
 from kvraft.machine.users.accounts import gateway_leases, sessions
 from kvraft.machine.users.core import keys
 from kvraft.machine.users.core.space import SessionEnd, UserSpace
@@ -76,7 +77,10 @@ def revoke(space: UserSpace, command: command_pb2.RevokeLeaseCommand) -> Generat
     doomed, has_more = yield from _next_batch(space, lease)
     # The lookup precedes any change, because a command can begin to pause only before its first.
     yield (announced := work.ahead_for_queues(len(doomed)))
-    return RevokeLeaseResult((yield from _end(space, lease, doomed, has_more, announced=announced)))
+    deleted = yield from _end(space, lease, doomed, has_more, announced=announced)
+    key_count = sum(isinstance(each, bytes) for each in doomed)
+    administration.record_revocation(space, command, key_count, len(doomed) - key_count)
+    return RevokeLeaseResult(deleted)
 
 
 def expire(space: UserSpace, lease_ids: Iterable[int]) -> Generator[int, None, bool]:

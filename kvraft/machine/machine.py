@@ -60,10 +60,12 @@ from kvraft.machine.results import (
     RegisterClientResult,
     Result,
     UserDataResult,
+    has_failed,
     returned_bytes,
 )
 from kvraft.machine.send_result import SendResult
 from kvraft.machine.space import KvSpace
+from kvraft.machine.users import administration
 from kvraft.machine.users import commands as user_data
 from kvraft.machine.users.auth import revocations
 from kvraft.machine.users.core import calendar_time, erasing, owned_keys, policy, quotas
@@ -324,7 +326,7 @@ class Machine:
             return known
         done = self._dispatch(scanned, command, term)
         answer = done if isinstance(done, Answer) else (yield from done)
-        if _has_failed(answer, Reason.ERASURE_IN_PROGRESS) or leasing.is_empty(command, answer):
+        if has_failed(answer, Reason.ERASURE_IN_PROGRESS) or leasing.is_empty(command, answer):
             return answer
         is_of_owner = owned_keys.are_named(command, scanned)
         if command.client_id:
@@ -463,7 +465,7 @@ class Machine:
             return known
         done = self._execute_owned(command, term)
         answer = done if isinstance(done, Answer) else (yield from done)
-        is_refused = _has_failed(answer, Reason.SHARD_MOVING, Reason.ERASURE_IN_PROGRESS)
+        is_refused = has_failed(answer, Reason.SHARD_MOVING, Reason.ERASURE_IN_PROGRESS)
         if not (is_refused or leasing.is_empty(command, answer)):
             record.remember(answer)
         return answer
@@ -545,17 +547,25 @@ class Machine:
                 result = kv.touch(space, command.touch)
                 changed = not isinstance(result, Failed) and result.record is not None
             case "delete_range":
-                steps = kv.delete_range(space, command.delete_range, self._removed_max())
-                return self._execute_in_steps(self._users(space), steps)
+                deletion = partial(kv.delete_range, space, command.delete_range, self._removed_max())
+                if command.delete_range.audit:
+                    deletion = partial(administration.with_entry, self._unowned(space), space, deletion)
+                return self._execute_in_steps(self._users(space), deletion())
             case "batch_write":
                 batch = partial(kv.batch_write, space, command.batch_write, self._removed_max())
                 return self._execute_atomic(space, batch)
             case "txn":
                 transaction = partial(txn.steps, space, command.txn, self._removed_max())
+                if command.txn.audit:
+                    transaction = partial(administration.with_entry, self._unowned(space), space, transaction)
                 return self._execute_atomic(space, transaction, is_long=txn.is_long(command.txn))
             case _:
                 result = Failed(Reason.INVALID_ARGUMENT)  # no other kind can have an owner
         return self._finish(space, result, changed=changed)
+
+    def _unowned(self, space: KvSpace) -> UserSpace:
+        """Returns the user data for a command whose own space may have only an owner's keys."""
+        return self._users(KvSpace(self._state, space.revision, self._caller))
 
     def _removed_max(self) -> int:
         """Returns the size of the values that one command or list may delete or replace."""
@@ -649,6 +659,8 @@ class Machine:
 
     def _finish(self, space: KvSpace, result: Result, changed: bool) -> Answer:
         """Charges a command's work, and advances the revision if the command changed something."""
+        if result is not PLAIN_PUT and space.removed_bytes and self._caller.is_operator:
+            administration.record_deleted_keys(self._unowned(space), space)
         self._spend(space.work)
         self._removed_bytes += space.removed_bytes
         if self._removed_bytes > KEPT_BYTES_MAX:
@@ -658,11 +670,6 @@ class Machine:
             if space.changes and type(space.state) is not OwnerRows:  # no watch sees an owner's keys
                 self.changes.append((space.revision, space.changes))
         return Answer(self.revision, result)
-
-
-def _has_failed(answer: Answer, *reasons: Reason) -> bool:
-    """Tests for refusals that are not stored, because a retry with the same ID can succeed."""
-    return isinstance(answer.result, Failed) and answer.result.reason in reasons
 
 
 def _decode_batch(data: bytes) -> command_pb2.CommandBatch | None:

@@ -233,3 +233,8 @@ class Answer:
 
     revision: int
     result: Result
+
+
+def has_failed(answer: Answer, *reasons: Reason) -> bool:
+    """Tests for refusals that are not stored, because a retry with the same ID can succeed."""
+    return isinstance(answer.result, Failed) and answer.result.reason in reasons

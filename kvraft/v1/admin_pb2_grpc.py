@@ -232,8 +232,8 @@ class AdminServiceServicer:
         raise NotImplementedError('Method not implemented!')
 
     def ListAuditEntries(self, request, context):
-        """Lists audit log entries, newest first. The log records exports, erasures, auth changes and
-        cluster operations.
+        """Lists audit log entries, newest first. The log records exports, erasures, auth changes, cluster
+        operations, and administrators' deletions and logouts.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')

@@ -121,16 +121,18 @@ class KeyRange(_message.Message):
     def __init__(self, start: _Optional[bytes] = ..., end: _Optional[bytes] = ..., prefix: _Optional[bytes] = ...) -> None: ...
 
 class DeleteRangeRequest(_message.Message):
-    __slots__ = ("range", "limit", "request_id", "owner")
+    __slots__ = ("range", "limit", "request_id", "owner", "audit")
     RANGE_FIELD_NUMBER: _ClassVar[int]
     LIMIT_FIELD_NUMBER: _ClassVar[int]
     REQUEST_ID_FIELD_NUMBER: _ClassVar[int]
     OWNER_FIELD_NUMBER: _ClassVar[int]
+    AUDIT_FIELD_NUMBER: _ClassVar[int]
     range: KeyRange
     limit: int
     request_id: _common_pb2.RequestId
     owner: str
-    def __init__(self, range: _Optional[_Union[KeyRange, _Mapping]] = ..., limit: _Optional[int] = ..., request_id: _Optional[_Union[_common_pb2.RequestId, _Mapping]] = ..., owner: _Optional[str] = ...) -> None: ...
+    audit: bool
+    def __init__(self, range: _Optional[_Union[KeyRange, _Mapping]] = ..., limit: _Optional[int] = ..., request_id: _Optional[_Union[_common_pb2.RequestId, _Mapping]] = ..., owner: _Optional[str] = ..., audit: _Optional[bool] = ...) -> None: ...
 
 class DeleteRangeResponse(_message.Message):
     __slots__ = ("header", "deleted", "more")
@@ -371,18 +373,20 @@ class BatchWriteResponse(_message.Message):
     def __init__(self, header: _Optional[_Union[_common_pb2.ResponseHeader, _Mapping]] = ..., existed: _Optional[_Iterable[bool]] = ...) -> None: ...
 
 class TxnRequest(_message.Message):
-    __slots__ = ("compares", "success", "failure", "request_id", "owner")
+    __slots__ = ("compares", "success", "failure", "request_id", "owner", "audit")
     COMPARES_FIELD_NUMBER: _ClassVar[int]
     SUCCESS_FIELD_NUMBER: _ClassVar[int]
     FAILURE_FIELD_NUMBER: _ClassVar[int]
     REQUEST_ID_FIELD_NUMBER: _ClassVar[int]
     OWNER_FIELD_NUMBER: _ClassVar[int]
+    AUDIT_FIELD_NUMBER: _ClassVar[int]
     compares: _containers.RepeatedCompositeFieldContainer[Compare]
     success: _containers.RepeatedCompositeFieldContainer[TxnOperation]
     failure: _containers.RepeatedCompositeFieldContainer[TxnOperation]
     request_id: _common_pb2.RequestId
     owner: str
-    def __init__(self, compares: _Optional[_Iterable[_Union[Compare, _Mapping]]] = ..., success: _Optional[_Iterable[_Union[TxnOperation, _Mapping]]] = ..., failure: _Optional[_Iterable[_Union[TxnOperation, _Mapping]]] = ..., request_id: _Optional[_Union[_common_pb2.RequestId, _Mapping]] = ..., owner: _Optional[str] = ...) -> None: ...
+    audit: bool
+    def __init__(self, compares: _Optional[_Iterable[_Union[Compare, _Mapping]]] = ..., success: _Optional[_Iterable[_Union[TxnOperation, _Mapping]]] = ..., failure: _Optional[_Iterable[_Union[TxnOperation, _Mapping]]] = ..., request_id: _Optional[_Union[_common_pb2.RequestId, _Mapping]] = ..., owner: _Optional[str] = ..., audit: _Optional[bool] = ...) -> None: ...
 
 class Compare(_message.Message):
     __slots__ = ("key", "range", "relation", "value", "version", "create_revision", "mod_revision", "lease_id", "exists")

@@ -941,14 +941,18 @@ class ListQueuesResponse(_message.Message):
     def __init__(self, header: _Optional[_Union[_common_pb2.ResponseHeader, _Mapping]] = ..., queues: _Optional[_Iterable[_Union[Queue, _Mapping]]] = ..., next_page_token: _Optional[str] = ..., unavailable_cell_ids: _Optional[_Iterable[int]] = ...) -> None: ...
 
 class PurgeQueueRequest(_message.Message):
-    __slots__ = ("user_id", "device_id", "request_id")
+    __slots__ = ("user_id", "device_id", "request_id", "before_seq", "through_revision")
     USER_ID_FIELD_NUMBER: _ClassVar[int]
     DEVICE_ID_FIELD_NUMBER: _ClassVar[int]
     REQUEST_ID_FIELD_NUMBER: _ClassVar[int]
+    BEFORE_SEQ_FIELD_NUMBER: _ClassVar[int]
+    THROUGH_REVISION_FIELD_NUMBER: _ClassVar[int]
     user_id: str
     device_id: str
     request_id: _common_pb2.RequestId
-    def __init__(self, user_id: _Optional[str] = ..., device_id: _Optional[str] = ..., request_id: _Optional[_Union[_common_pb2.RequestId, _Mapping]] = ...) -> None: ...
+    before_seq: int
+    through_revision: int
+    def __init__(self, user_id: _Optional[str] = ..., device_id: _Optional[str] = ..., request_id: _Optional[_Union[_common_pb2.RequestId, _Mapping]] = ..., before_seq: _Optional[int] = ..., through_revision: _Optional[int] = ...) -> None: ...
 
 class PurgeQueueResponse(_message.Message):
     __slots__ = ("header", "purged", "unscheduled")

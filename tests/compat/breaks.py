@@ -32,6 +32,7 @@ BREAKS: Breaks = {
     "`keep_removed_out`": {"go": r"MultiplexRequest_Open\)?\.(Get)?AdmitsLaterTokens: removed"},
     "`.chat.location`": {"protos": r"^kvraft/internal/.*GetLocation"},
     "`removed_rows`": {"transcripts": r"\n- erased \d+ rows; erasure"},
+    "the audit log also records": {"transcripts": r"^users.txt: kvctl audit "},
     "`ttl_s`": {"transcripts": r"\n- 1 keys were attached to leases"},
     "`kvctl user audit`": {"surface": r"^removed: command kvctl user audit\b"},
     "`--member`": {"surface": r" kvraft .* --member (VALUE|REPEATED)$|config members$|KVRAFT_MEMBERS$"},

@@ -42,10 +42,10 @@ _SHARDED_COLUMNS: Columns[_Row] = {"CELL": lambda row: row[0], **_COLUMNS}
 def audit() -> None:
     """List, export and verify the audit log.
 
-    The audit log records user exports and erasures, permission changes and cluster administration. Each entry
-    contains the hash of the previous one, so modified or missing entries are detectable. The cluster retains
-    the last 100,000 entries. Each cell of a sharded cluster has its own log, and the commands cover all
-    cells.
+    The audit log records administrators' exports, deletions and logouts, permission changes and cluster
+    operations. Each entry contains the hash of the previous one, so modified or missing entries are
+    detectable. The cluster retains the last 100,000 entries. Each cell of a sharded cluster has its own log,
+    and the commands cover all cells.
 
     \b
     kvctl audit list

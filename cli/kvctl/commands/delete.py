@@ -112,7 +112,7 @@ def _delete_range(settings: Settings, keys: KeyRange, owner: str | None, *, ask:
         with bar("deleting", lambda: client.kv.count(keys, owner=owner).count) as tell:
             while True:
                 try:
-                    result = client.kv.delete_range(keys, owner=owner)
+                    result = client.kv.delete_range(keys, owner=owner, audit=True)
                 except KvraftError as error:
                     if deleted:
                         mark_partial(error)

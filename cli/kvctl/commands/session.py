@@ -115,7 +115,7 @@ def close(settings: Settings, *, user_id: str, device_id: str, epoch: int) -> No
     kvctl session close alice phone 42
     """
     with connect(settings) as client:
-        closed = client.sessions.close(user_id, device_id, epoch)
+        closed = client.sessions.close(user_id, device_id, epoch, audit=True)
     show(settings, closed, "closed" if closed.closed else "already closed or replaced")
 
 

@@ -146,13 +146,14 @@ class Kv:
         return DeleteResult.of(result.delete, header)
 
     async def delete_range(
-        self, keys: KeyRange, *, limit: int = 10_000, owner: str | None = None
+        self, keys: KeyRange, *, limit: int = 10_000, owner: str | None = None, audit: bool = False
     ) -> DeleteRangeResult:
         """Atomically deletes the first `limit` keys (at most 10,000) of a range. Call again while the result
-        has `more` set; between calls, readers see a partially deleted range."""
+        has `more` set; between calls, readers see a partially deleted range. `audit` writes an audit entry
+        for any caller."""
         from kvraft.client.kv.results import DeleteRangeResult
 
-        request = kv_pb2.DeleteRangeRequest(range=keys.to_message(), limit=limit, owner=owner)
+        request = kv_pb2.DeleteRangeRequest(range=keys.to_message(), limit=limit, owner=owner, audit=audit)
         command = pipeline_pb2.WriteCommand(delete_range=request)
         header, result = await self._write(command, "DeleteRange")
         return DeleteRangeResult.of(result.delete_range, header)
@@ -325,15 +326,18 @@ class Kv:
         success: Sequence[TxnOperation] = (),
         failure: Sequence[TxnOperation] = (),
         owner: str | None = None,
+        audit: bool = False,
     ) -> TxnResult:
         """Runs the `success` operations if all comparisons are true, otherwise the `failure` operations.
 
         Operations run in order and atomically, in one revision, and see the effects of earlier ones. The
-        limit is 128 comparisons and operations, including those of nested transactions. Raises LeaseNotFound.
+        limit is 128 comparisons and operations, including those of nested transactions. With `audit`,
+        any caller's deletions get an audit entry. Raises LeaseNotFound.
         """
         from kvraft.client.kv.txn import txn_request, txn_result
 
         request = txn_request(compare, success, failure)
+        request.audit = audit
         if owner is not None:
             request.owner = owner
         header, result = await self._write(pipeline_pb2.WriteCommand(txn=request), "Txn")

@@ -454,9 +454,14 @@ class Messages:
         read = partial(self.queues, user_id, only_nonempty=only_nonempty, consistency=consistency)
         return whole_list(read, lambda page: page.queues)
 
-    async def purge(self, user_id: str, device_id: str) -> PurgeQueueResult:
-        """Deletes all messages in a queue, including scheduled ones."""
+    async def purge(
+        self, user_id: str, device_id: str, *, seen: QueueResult | None = None
+    ) -> PurgeQueueResult:
+        """Deletes all messages in a queue, including scheduled ones. With `seen`, a result of `queue`, it
+        keeps those that have arrived since."""
         request = message_pb2.PurgeQueueRequest(user_id=user_id, device_id=device_id)
+        if seen is not None:
+            request.before_seq, request.through_revision = seen.queue.next_seq, seen.header.revision
         header, response = await write(self._pipeline, "purge_queue", request)
         return PurgeQueueResult.of(response, header)
 

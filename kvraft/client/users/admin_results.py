@@ -124,8 +124,7 @@ class AuditAction(StrEnum):
     DELETE_ISSUER = "delete-issuer"
     """A JWT issuer was deleted."""
     OPERATE = "operate"
-    """A cluster operation or a read of all data, such as a membership change, leadership transfer, upgrade or
-    backup."""
+    """Another operation, which `subject` names: for example a membership change, backup, purge or logout."""
     SUSPEND_USER = "suspend-user"
     """A user was suspended, or the suspension was ended. `subject` has its end."""
     UPDATE_QUOTAS = "update-quotas"
@@ -177,7 +176,7 @@ _AUDIT_ACTION_UNKNOWN = AuditAction.UNKNOWN
 
 @dataclass(frozen=True, slots=True)
 class AuditEntry:
-    """An audit log record of an export, erasure, auth change or cluster operation."""
+    """An audit log record of an administrative action."""
 
     revision: int
     """Revision of the action."""

@@ -108,9 +108,14 @@ class Sessions:
         header, response = await write(self._pipeline, "open_session", request)
         return OpenSessionResult.of(response, header)
 
-    async def close(self, user_id: str, device_id: str, epoch: int) -> CloseSessionResult:
-        """Closes a session unless it has already ended or been replaced."""
-        request = session_pb2.CloseSessionRequest(user_id=user_id, device_id=device_id, epoch=epoch)
+    async def close(
+        self, user_id: str, device_id: str, epoch: int, *, audit: bool = False
+    ) -> CloseSessionResult:
+        """Closes a session unless it has already ended or been replaced. `audit` writes an audit entry for
+        any caller."""
+        request = session_pb2.CloseSessionRequest(
+            user_id=user_id, device_id=device_id, epoch=epoch, audit=audit
+        )
         header, response = await write(self._pipeline, "close_session", request)
         return CloseSessionResult.of(response, header)
 

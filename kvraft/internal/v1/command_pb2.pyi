@@ -141,10 +141,12 @@ class RenewLeasesCommand(_message.Message):
     def __init__(self, lease_ids: _Optional[_Iterable[int]] = ...) -> None: ...
 
 class RevokeLeaseCommand(_message.Message):
-    __slots__ = ("lease_id",)
+    __slots__ = ("lease_id", "audit")
     LEASE_ID_FIELD_NUMBER: _ClassVar[int]
+    AUDIT_FIELD_NUMBER: _ClassVar[int]
     lease_id: int
-    def __init__(self, lease_id: _Optional[int] = ...) -> None: ...
+    audit: bool
+    def __init__(self, lease_id: _Optional[int] = ..., audit: _Optional[bool] = ...) -> None: ...
 
 class ExpireCommand(_message.Message):
     __slots__ = ("term", "lease_ids", "client_ids", "user_data", "answers_before", "gateway_lease_ids")
@@ -205,14 +207,16 @@ class DeleteCommand(_message.Message):
     def __init__(self, key: _Optional[bytes] = ..., return_previous: _Optional[bool] = ...) -> None: ...
 
 class DeleteRangeCommand(_message.Message):
-    __slots__ = ("start", "end", "limit")
+    __slots__ = ("start", "end", "limit", "audit")
     START_FIELD_NUMBER: _ClassVar[int]
     END_FIELD_NUMBER: _ClassVar[int]
     LIMIT_FIELD_NUMBER: _ClassVar[int]
+    AUDIT_FIELD_NUMBER: _ClassVar[int]
     start: bytes
     end: bytes
     limit: int
-    def __init__(self, start: _Optional[bytes] = ..., end: _Optional[bytes] = ..., limit: _Optional[int] = ...) -> None: ...
+    audit: bool
+    def __init__(self, start: _Optional[bytes] = ..., end: _Optional[bytes] = ..., limit: _Optional[int] = ..., audit: _Optional[bool] = ...) -> None: ...
 
 class CompareAndSetCommand(_message.Message):
     __slots__ = ("key", "expected_revision", "value", "delete", "lease_id", "ttl_ms", "keep_expiry")
@@ -249,7 +253,7 @@ class BatchWriteCommand(_message.Message):
     def __init__(self, keys: _Optional[_Iterable[bytes]] = ..., values: _Optional[_Iterable[bytes]] = ..., deletes: _Optional[_Iterable[int]] = ..., lease_ids: _Optional[_Iterable[int]] = ..., ttls_ms: _Optional[_Iterable[int]] = ..., keep_expiry: _Optional[_Iterable[int]] = ...) -> None: ...
 
 class TxnCommand(_message.Message):
-    __slots__ = ("compares", "success", "failure")
+    __slots__ = ("compares", "success", "failure", "audit")
     class Compare(_message.Message):
         __slots__ = ("start", "end", "is_range", "relation", "value", "version", "create_revision", "mod_revision", "lease_id", "exists")
         START_FIELD_NUMBER: _ClassVar[int]
@@ -311,10 +315,12 @@ class TxnCommand(_message.Message):
     COMPARES_FIELD_NUMBER: _ClassVar[int]
     SUCCESS_FIELD_NUMBER: _ClassVar[int]
     FAILURE_FIELD_NUMBER: _ClassVar[int]
+    AUDIT_FIELD_NUMBER: _ClassVar[int]
     compares: _containers.RepeatedCompositeFieldContainer[TxnCommand.Compare]
     success: _containers.RepeatedCompositeFieldContainer[TxnCommand.Operation]
     failure: _containers.RepeatedCompositeFieldContainer[TxnCommand.Operation]
-    def __init__(self, compares: _Optional[_Iterable[_Union[TxnCommand.Compare, _Mapping]]] = ..., success: _Optional[_Iterable[_Union[TxnCommand.Operation, _Mapping]]] = ..., failure: _Optional[_Iterable[_Union[TxnCommand.Operation, _Mapping]]] = ...) -> None: ...
+    audit: bool
+    def __init__(self, compares: _Optional[_Iterable[_Union[TxnCommand.Compare, _Mapping]]] = ..., success: _Optional[_Iterable[_Union[TxnCommand.Operation, _Mapping]]] = ..., failure: _Optional[_Iterable[_Union[TxnCommand.Operation, _Mapping]]] = ..., audit: _Optional[bool] = ...) -> None: ...
 
 class StoredAnswer(_message.Message):
     __slots__ = ("revision", "repeated", "put", "delete", "delete_range", "compare_and_set", "batch_write", "list", "register_client", "done", "failed", "txn", "get", "range", "grant_lease", "revoke_lease", "user_data", "send", "touch", "increment", "is_of_owner")

@@ -7,6 +7,7 @@ one user or group, its owner; everything else goes through `core.effects`.
 Each layer imports only those below it:
 
     check, commands, due, erasure   invariant checks, dispatch, deadlines and user erasure
+    administration                  audit entries for deletions and logouts
     messages                        sends, edits, acknowledgements and read markers
     groups                          group membership
     media                           media files, and who can read them

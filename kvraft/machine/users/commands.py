@@ -15,7 +15,7 @@ from kvraft.machine import users
 from kvraft.machine.errors import UnknownCommandError
 from kvraft.machine.results import Failed, UserDataResult
 from kvraft.machine.send_result import SendResult
-from kvraft.machine.users import erasure  # noqa: F401 - declares its commands
+from kvraft.machine.users import administration, erasure  # noqa: F401 - `erasure` declares its commands
 from kvraft.machine.users.core.registry import COMMANDS, PLAIN_WORK, Declaration, Outcome, Steps
 from kvraft.machine.users.core.space import UserSpace
 from kvraft.storage.interfaces import StateReader
@@ -62,7 +62,10 @@ def apply(
     if declared.reads is None:
         # An undeclared read then fails on a single cell too, where it would otherwise go unnoticed.
         space.foreign = _UNDECLARED
-    response = declared.handler(space, getattr(command, kind))
+    request = getattr(command, kind)
+    if kind in administration.COMMANDS and administration.is_audited(space, kind, request):
+        return in_steps(space, kind, administration.recorded(space, declared.handler, request))
+    response = declared.handler(space, request)
     if isinstance(response, (SendResult, UserDataResult, Message, Failed)):
         return result_of(space, kind, response)
     return in_steps(space, kind, response)

@@ -194,7 +194,9 @@ def delete_range_command(request: kv_pb2.DeleteRangeRequest) -> Write:
     limit = request.limit or DELETE_RANGE_LIMIT_MAX
     if limit > DELETE_RANGE_LIMIT_MAX:
         raise invalid("limit", f"is {limit:,}; the maximum is {DELETE_RANGE_LIMIT_MAX:,} keys per request")
-    command = command_pb2.Command(delete_range={"start": start, "end": end, "limit": limit})
+    command = command_pb2.Command(
+        delete_range={"start": start, "end": end, "limit": limit, "audit": request.audit}
+    )
     return _write(command, request, work=0)  # the node estimates it
 
 

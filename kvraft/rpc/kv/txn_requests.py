@@ -35,6 +35,7 @@ def txn_command(request: kv_pb2.TxnRequest) -> Write:
     command = command_pb2.Command()
     conversion = _Conversion(kv_requests.check_owner(request))
     conversion.transaction(request, command.txn, depth=1)
+    command.txn.audit = request.audit
     if request.HasField("owner") and not conversion.is_authorized:
         raise invalid("owner", "needs a comparison or an operation on a key")
     encoded = kv_requests.complete_command(command.SerializeToString(), request)

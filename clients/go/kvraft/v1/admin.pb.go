@@ -237,8 +237,8 @@ const (
 	AuditEntry_ACTION_UPDATE_ISSUER AuditEntry_Action = 11
 	// A JWT issuer was deleted.
 	AuditEntry_ACTION_DELETE_ISSUER AuditEntry_Action = 12
-	// A cluster operation or a read of all data, such as a membership change, leadership transfer,
-	// upgrade or backup.
+	// Another operation, which `subject` names: for example a membership change, backup, purge or
+	// logout.
 	AuditEntry_ACTION_OPERATE AuditEntry_Action = 13
 	// A user was suspended, or the suspension was ended. `subject` has its end.
 	AuditEntry_ACTION_SUSPEND_USER AuditEntry_Action = 14
@@ -2626,7 +2626,7 @@ func (x *ListAuditEntriesResponse) GetNextPageToken() string {
 	return ""
 }
 
-// An audit log record of an export, erasure, auth change or cluster operation.
+// An audit log record of an administrative action.
 type AuditEntry struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Revision of the action.

@@ -108,8 +108,8 @@ type AdminServiceClient interface {
 	// Scans all user data at one revision for invariant violations. These include incorrect queue
 	// counters, dangling references and orphaned message bodies.
 	CheckState(ctx context.Context, in *CheckStateRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[CheckStateResponse], error)
-	// Lists audit log entries, newest first. The log records exports, erasures, auth changes and
-	// cluster operations.
+	// Lists audit log entries, newest first. The log records exports, erasures, auth changes, cluster
+	// operations, and administrators' deletions and logouts.
 	ListAuditEntries(ctx context.Context, in *ListAuditEntriesRequest, opts ...grpc.CallOption) (*ListAuditEntriesResponse, error)
 }
 
@@ -358,8 +358,8 @@ type AdminServiceServer interface {
 	// Scans all user data at one revision for invariant violations. These include incorrect queue
 	// counters, dangling references and orphaned message bodies.
 	CheckState(*CheckStateRequest, grpc.ServerStreamingServer[CheckStateResponse]) error
-	// Lists audit log entries, newest first. The log records exports, erasures, auth changes and
-	// cluster operations.
+	// Lists audit log entries, newest first. The log records exports, erasures, auth changes, cluster
+	// operations, and administrators' deletions and logouts.
 	ListAuditEntries(context.Context, *ListAuditEntriesRequest) (*ListAuditEntriesResponse, error)
 	mustEmbedUnimplementedAdminServiceServer()
 }

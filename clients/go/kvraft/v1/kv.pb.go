@@ -757,7 +757,10 @@ type DeleteRangeRequest struct {
 	// Optional. Deduplicates retries of this write.
 	RequestId *RequestId `protobuf:"bytes,3,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
 	// The owner of the keys, 1 to 64 bytes. Unset: the keys without an owner.
-	Owner         *string `protobuf:"bytes,4,opt,name=owner,proto3,oneof" json:"owner,omitempty"`
+	Owner *string `protobuf:"bytes,4,opt,name=owner,proto3,oneof" json:"owner,omitempty"`
+	// Whether to write an audit entry even if the caller does not administer the cluster. Ignored within
+	// a transaction.
+	Audit         bool `protobuf:"varint,5,opt,name=audit,proto3" json:"audit,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -818,6 +821,13 @@ func (x *DeleteRangeRequest) GetOwner() string {
 		return *x.Owner
 	}
 	return ""
+}
+
+func (x *DeleteRangeRequest) GetAudit() bool {
+	if x != nil {
+		return x.Audit
+	}
+	return false
 }
 
 // Response from DeleteRange.
@@ -2382,7 +2392,10 @@ type TxnRequest struct {
 	RequestId *RequestId `protobuf:"bytes,4,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
 	// The owner of all keys, 1 to 64 bytes. Unset: the keys without an owner. An operation or nested
 	// transaction can only repeat it.
-	Owner         *string `protobuf:"bytes,5,opt,name=owner,proto3,oneof" json:"owner,omitempty"`
+	Owner *string `protobuf:"bytes,5,opt,name=owner,proto3,oneof" json:"owner,omitempty"`
+	// Whether deletions get an audit entry even if the caller does not administer the cluster. Ignored in
+	// a nested transaction.
+	Audit         bool `protobuf:"varint,6,opt,name=audit,proto3" json:"audit,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2450,6 +2463,13 @@ func (x *TxnRequest) GetOwner() string {
 		return *x.Owner
 	}
 	return ""
+}
+
+func (x *TxnRequest) GetAudit() bool {
+	if x != nil {
+		return x.Audit
+	}
+	return false
 }
 
 // A transaction condition. For a missing key, the version, revisions and lease ID are 0, and every
@@ -3615,13 +3635,14 @@ const file_kvraft_v1_kv_proto_rawDesc = "" +
 	"\bKeyRange\x12\x14\n" +
 	"\x05start\x18\x01 \x01(\fR\x05start\x12\x10\n" +
 	"\x03end\x18\x02 \x01(\fR\x03end\x12\x16\n" +
-	"\x06prefix\x18\x03 \x01(\fR\x06prefix\"\xb5\x01\n" +
+	"\x06prefix\x18\x03 \x01(\fR\x06prefix\"\xd1\x01\n" +
 	"\x12DeleteRangeRequest\x12)\n" +
 	"\x05range\x18\x01 \x01(\v2\x13.kvraft.v1.KeyRangeR\x05range\x12\x14\n" +
 	"\x05limit\x18\x02 \x01(\rR\x05limit\x123\n" +
 	"\n" +
 	"request_id\x18\x03 \x01(\v2\x14.kvraft.v1.RequestIdR\trequestId\x12\x1f\n" +
-	"\x05owner\x18\x04 \x01(\tB\x04л\x18\tH\x00R\x05owner\x88\x01\x01B\b\n" +
+	"\x05owner\x18\x04 \x01(\tB\x04л\x18\tH\x00R\x05owner\x88\x01\x01\x12\x1a\n" +
+	"\x05audit\x18\x05 \x01(\bB\x04ػ\x18\tR\x05auditB\b\n" +
 	"\x06_owner\"v\n" +
 	"\x13DeleteRangeResponse\x121\n" +
 	"\x06header\x18\x01 \x01(\v2\x19.kvraft.v1.ResponseHeaderR\x06header\x12\x18\n" +
@@ -3744,7 +3765,7 @@ const file_kvraft_v1_kv_proto_rawDesc = "" +
 	"\x06_owner\"a\n" +
 	"\x12BatchWriteResponse\x121\n" +
 	"\x06header\x18\x01 \x01(\v2\x19.kvraft.v1.ResponseHeaderR\x06header\x12\x18\n" +
-	"\aexisted\x18\x02 \x03(\bR\aexisted\"\xa9\x02\n" +
+	"\aexisted\x18\x02 \x03(\bR\aexisted\"\xc5\x02\n" +
 	"\n" +
 	"TxnRequest\x12G\n" +
 	"\bcompares\x18\x01 \x03(\v2\x12.kvraft.v1.CompareB\x17\xaa\xbb\x18\x0e\n" +
@@ -3754,7 +3775,8 @@ const file_kvraft_v1_kv_proto_rawDesc = "" +
 	"\afailure\x18\x03 \x03(\v2\x17.kvraft.v1.TxnOperationB\x05\xe0\xbb\x18\x80\x01R\afailure\x123\n" +
 	"\n" +
 	"request_id\x18\x04 \x01(\v2\x14.kvraft.v1.RequestIdR\trequestId\x12\x1f\n" +
-	"\x05owner\x18\x05 \x01(\tB\x04л\x18\tH\x00R\x05owner\x88\x01\x01B\b\n" +
+	"\x05owner\x18\x05 \x01(\tB\x04л\x18\tH\x00R\x05owner\x88\x01\x01\x12\x1a\n" +
+	"\x05audit\x18\x06 \x01(\bB\x04ػ\x18\tR\x05auditB\b\n" +
 	"\x06_owner\"\xce\x03\n" +
 	"\aCompare\x12\x12\n" +
 	"\x03key\x18\x01 \x01(\fH\x00R\x03key\x12+\n" +

@@ -4920,9 +4920,14 @@ type PurgeQueueRequest struct {
 	// ID of the device.
 	DeviceId string `protobuf:"bytes,2,opt,name=device_id,json=deviceId,proto3" json:"device_id,omitempty"`
 	// Optional. Deduplicates retries of this write.
-	RequestId     *RequestId `protobuf:"bytes,3,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	RequestId *RequestId `protobuf:"bytes,3,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
+	// Optional. The `next_seq` of an earlier GetQueue. Messages that were queued since then are kept, and
+	// the counts of a purge in the background are estimates.
+	BeforeSeq uint64 `protobuf:"varint,4,opt,name=before_seq,json=beforeSeq,proto3" json:"before_seq,omitempty"`
+	// With `before_seq`: the revision of the same response. Messages that were scheduled since then are kept.
+	ThroughRevision uint64 `protobuf:"varint,5,opt,name=through_revision,json=throughRevision,proto3" json:"through_revision,omitempty"`
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
 }
 
 func (x *PurgeQueueRequest) Reset() {
@@ -4974,6 +4979,20 @@ func (x *PurgeQueueRequest) GetRequestId() *RequestId {
 		return x.RequestId
 	}
 	return nil
+}
+
+func (x *PurgeQueueRequest) GetBeforeSeq() uint64 {
+	if x != nil {
+		return x.BeforeSeq
+	}
+	return 0
+}
+
+func (x *PurgeQueueRequest) GetThroughRevision() uint64 {
+	if x != nil {
+		return x.ThroughRevision
+	}
+	return 0
 }
 
 // Response from PurgeQueue.
@@ -10842,12 +10861,15 @@ const file_kvraft_v1_message_proto_rawDesc = "" +
 	"\x06header\x18\x01 \x01(\v2\x19.kvraft.v1.ResponseHeaderR\x06header\x12(\n" +
 	"\x06queues\x18\x02 \x03(\v2\x10.kvraft.v1.QueueR\x06queues\x12&\n" +
 	"\x0fnext_page_token\x18\x03 \x01(\tR\rnextPageToken\x120\n" +
-	"\x14unavailable_cell_ids\x18\x04 \x03(\rR\x12unavailableCellIds\"~\n" +
+	"\x14unavailable_cell_ids\x18\x04 \x03(\rR\x12unavailableCellIds\"\xd4\x01\n" +
 	"\x11PurgeQueueRequest\x12\x17\n" +
 	"\auser_id\x18\x01 \x01(\tR\x06userId\x12\x1b\n" +
 	"\tdevice_id\x18\x02 \x01(\tR\bdeviceId\x123\n" +
 	"\n" +
-	"request_id\x18\x03 \x01(\v2\x14.kvraft.v1.RequestIdR\trequestId\"\x81\x01\n" +
+	"request_id\x18\x03 \x01(\v2\x14.kvraft.v1.RequestIdR\trequestId\x12#\n" +
+	"\n" +
+	"before_seq\x18\x04 \x01(\x04B\x04л\x18\tR\tbeforeSeq\x12/\n" +
+	"\x10through_revision\x18\x05 \x01(\x04B\x04л\x18\tR\x0fthroughRevision\"\x81\x01\n" +
 	"\x12PurgeQueueResponse\x121\n" +
 	"\x06header\x18\x01 \x01(\v2\x19.kvraft.v1.ResponseHeaderR\x06header\x12\x16\n" +
 	"\x06purged\x18\x02 \x01(\rR\x06purged\x12 \n" +

@@ -990,7 +990,9 @@ type CloseSessionRequest struct {
 	// Epoch of the session to close.
 	Epoch uint64 `protobuf:"varint,3,opt,name=epoch,proto3" json:"epoch,omitempty"`
 	// Optional. Deduplicates retries of this write.
-	RequestId     *RequestId `protobuf:"bytes,4,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
+	RequestId *RequestId `protobuf:"bytes,4,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
+	// Whether to write an audit entry even if the caller does not administer the cluster.
+	Audit         bool `protobuf:"varint,5,opt,name=audit,proto3" json:"audit,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1051,6 +1053,13 @@ func (x *CloseSessionRequest) GetRequestId() *RequestId {
 		return x.RequestId
 	}
 	return nil
+}
+
+func (x *CloseSessionRequest) GetAudit() bool {
+	if x != nil {
+		return x.Audit
+	}
+	return false
 }
 
 // Response from CloseSession.
@@ -2183,13 +2192,14 @@ const file_kvraft_v1_session_proto_rawDesc = "" +
 	"\x13OpenSessionResponse\x121\n" +
 	"\x06header\x18\x01 \x01(\v2\x19.kvraft.v1.ResponseHeaderR\x06header\x12,\n" +
 	"\asession\x18\x02 \x01(\v2\x12.kvraft.v1.SessionR\asession\x12%\n" +
-	"\x0ereplaced_epoch\x18\x03 \x01(\x04R\rreplacedEpoch\"\xa9\x01\n" +
+	"\x0ereplaced_epoch\x18\x03 \x01(\x04R\rreplacedEpoch\"\xc5\x01\n" +
 	"\x13CloseSessionRequest\x12\x17\n" +
 	"\auser_id\x18\x01 \x01(\tR\x06userId\x12\x1b\n" +
 	"\tdevice_id\x18\x02 \x01(\tR\bdeviceId\x12'\n" +
 	"\x05epoch\x18\x03 \x01(\x04B\x11ʻ\x18\rmust not be 0R\x05epoch\x123\n" +
 	"\n" +
-	"request_id\x18\x04 \x01(\v2\x14.kvraft.v1.RequestIdR\trequestId\"a\n" +
+	"request_id\x18\x04 \x01(\v2\x14.kvraft.v1.RequestIdR\trequestId\x12\x1a\n" +
+	"\x05audit\x18\x05 \x01(\bB\x04ػ\x18\tR\x05audit\"a\n" +
 	"\x14CloseSessionResponse\x121\n" +
 	"\x06header\x18\x01 \x01(\v2\x19.kvraft.v1.ResponseHeaderR\x06header\x12\x16\n" +
 	"\x06closed\x18\x02 \x01(\bR\x06closed\"\xa4\x01\n" +

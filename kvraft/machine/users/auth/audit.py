@@ -1,4 +1,4 @@
-"""The audit log: exports and erasures of users (recorded by digest), auth changes and cluster operations.
+"""The audit log: actions on users (recorded by digest), auth changes, deletions and cluster operations.
 
 A row is the entry's number, 8 bytes big-endian, followed by the entry. Numbers are contiguous, so the first
 and last give the count. Each entry contains the hash of the previous one, so changing or removing an entry

@@ -35,9 +35,10 @@ class OwnerRows:
     """A state or a read snapshot in which one owner's keys take the place of the key-value space, so that the
     code for keys needs to know of no owner. It has only those keys and their timers."""
 
-    __slots__ = ("_prefix", "_state")
+    __slots__ = ("_prefix", "_state", "owner_id")
 
     def __init__(self, state: Any, owner_id: str) -> None:
+        self.owner_id = owner_id
         self._state = state
         self._prefix = keys.keys_prefix(owner_id)
 

@@ -6,6 +6,7 @@ from collections.abc import Iterator, Sequence
 
 from kvraft.api.reasons import Reason
 from kvraft.internal.v1.cell_pb2 import QueueRemovalRow
+from kvraft.machine import features
 from kvraft.machine.results import Failed
 from kvraft.machine.users.core import keys
 from kvraft.machine.users.core.registry import Steps, command
@@ -14,49 +15,65 @@ from kvraft.machine.users.core.space import UserSpace
 from kvraft.machine.users.queues import dead_letters, locators, outcomes, queue_quotas, queue_removals, queues
 from kvraft.machine.users.queues.open_queue import OpenQueue
 from kvraft.machine.users.queues.queue_removals import Removal
+from kvraft.machine.users.queues.queue_rows import EntryRow
 from kvraft.storage.interfaces import StateReader
 from kvraft.v1 import message_pb2
 
 
 @command("purge_queue", work=queues.MESSAGES_MAX)
 def purge(space: UserSpace, request: message_pb2.PurgeQueueRequest) -> Steps:
-    """Deletes all queued and scheduled messages, but not the dead letters."""
+    """Deletes the queued and scheduled messages within the request's bounds, but not the dead letters."""
     if not has_device(space.state, request.user_id, request.device_id):
         return Failed(Reason.DEVICE_NOT_FOUND, name=request.device_id)
     queue = OpenQueue(space, request.user_id, request.device_id)
     row = queue.row
-    purged, unscheduled = row.live, row.scheduled
+    end_seq, through_revision = row.next_seq, 0
+    if request.before_seq and space.level >= features.BOUNDED_PURGES:
+        end_seq = max(min(request.before_seq, row.next_seq), row.ack_floor + 1)
+        through_revision = min(request.through_revision, space.revision)
+    live, scheduled = row.live, row.scheduled
     yield queues.work_of(row)
     if queue_quotas.has_large_backlog(row):
-        yield from _purge_in_background(space, queue)
-        return message_pb2.PurgeQueueResponse(purged=purged, unscheduled=unscheduled)
+        purged = max(0, live - (row.next_seq - end_seq))
+        yield from _purge_in_background(space, queue, end_seq, through_revision)
+        return message_pb2.PurgeQueueResponse(purged=purged, unscheduled=scheduled)
     seq = row.ack_floor + 1
-    while (found := queues.first_from(space.state, queue.key, seq, row.next_seq)) is not None:
+    while (found := queues.first_from(space.state, queue.key, seq, end_seq)) is not None:
+        if found[0] >= end_seq:
+            break
         queue.discard(queue.take(*found), outcomes.PURGED)
         row.purged += 1
         seq = found[0] + 1
         yield 0
     for row_key, encoded in queues.rows_in_steps(space.state, *keys.scheduled_range(queue.key)):
-        queue.discard(queue.unschedule(row_key, encoded), outcomes.PURGED)
+        if not through_revision or EntryRow.decode(encoded).revision <= through_revision:
+            queue.discard(queue.unschedule(row_key, encoded), outcomes.PURGED)
         yield 0
+    purged, unscheduled = live - row.live, scheduled - row.scheduled
     if purged or unscheduled:
-        queue.taken_through(row.next_seq - 1)
-        queue.end_absence(announces=False)  # the next backlog begins another, with a new event
-        # Only dead letters are left to expire.
-        queue.set_deadline(dead_letters.expire(space, queue))
+        queue.taken_through(end_seq - 1)
+        if not row.live:
+            queue.end_absence(announces=False)  # the next backlog begins another, with a new event
+        if not (row.live or row.scheduled):
+            # Only dead letters are left to expire.
+            queue.set_deadline(dead_letters.expire(space, queue))
         queue.close()
     return message_pb2.PurgeQueueResponse(purged=purged, unscheduled=unscheduled)
 
 
-def _purge_in_background(space: UserSpace, queue: OpenQueue) -> Iterator[int]:
-    """Hides the queued messages from workers and pulls, and begins their removal."""
-    row, cause = queue.row, QueueRemovalRow(purging={"device_id": queue.device_id})
-    row.purged_seq = row.leased_seq = row.next_seq - 1
+def _purge_in_background(
+    space: UserSpace, queue: OpenQueue, end_seq: int, through_revision: int
+) -> Iterator[int]:
+    """Hides the messages before `end_seq` from workers and pulls, and begins their removal. A
+    `through_revision` of 0 covers all scheduled messages."""
+    row = queue.row
+    cause = QueueRemovalRow(purging={"device_id": queue.device_id}, through_revision=through_revision)
+    row.purged_seq, row.leased_seq = max(row.purged_seq, end_seq - 1), max(row.leased_seq, end_seq - 1)
     queue.close()
     removal = Removal(space, queue.user_id, cause)
-    ranges = [keys.entry_range(queue.key, row.ack_floor + 1, row.next_seq), keys.scheduled_range(queue.key)]
+    ranges = [keys.entry_range(queue.key, row.ack_floor + 1, end_seq), keys.scheduled_range(queue.key)]
     yield from removal.visit(queue.device_id, ranges)
-    removal.close(space.revision)
+    removal.close(through_revision or space.revision)
 
 
 queue_removals.declare("purging", lambda _space, _cause, entry, _message: entry.revision, outcomes.PURGED)

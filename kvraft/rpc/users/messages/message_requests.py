@@ -337,6 +337,16 @@ def check_lease(command: message_pb2.LeaseMessagesCommand) -> None:
         check_nack(f"nacks[{position}]", nack)
 
 
+@validator(message_pb2.PurgeQueueRequest)
+def check_purge(request: message_pb2.PurgeQueueRequest) -> None:
+    """Checks a PurgeQueue."""
+    check_fields(request)
+    if bool(request.before_seq) != bool(request.through_revision):
+        raise invalid("before_seq", "must be set together with `through_revision`")
+    if request.before_seq:
+        feature_level.require(features.BOUNDED_PURGES, "`before_seq`")
+
+
 @validator(message_pb2.RedriveDeadLettersRequest, message_pb2.DeleteDeadLettersRequest)
 def check_dead_letters(
     request: message_pb2.RedriveDeadLettersRequest | message_pb2.DeleteDeadLettersRequest,

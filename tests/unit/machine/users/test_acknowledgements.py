@@ -357,7 +357,7 @@ def test_nothing_is_left_of_a_queue_whose_device_is_removed(store: MessageStore)
     assert store.remove_device("bob", "laptop").purged_messages == 3
     check_laws(store.state)
     assert [key for key in store.rows() if b"laptop" in key] == []
-    left = {key for key in store.rows() if key[0] != 5} - rows
+    left = {key for key in store.data_rows() if key[0] != 5} - rows
     phone_log = keys.user_key("bob") + b"yphone\0"  # of the purged messages
     assert {key for key in left if phone_log not in key} == {keys.queue_key("bob", "phone")}
     store.register("bob", "laptop")

@@ -156,7 +156,7 @@ def test_a_group_is_deleted_by_its_owners_with_every_membership(store: GroupStor
     assert store.refused("delete_group", deletion("ada", "5")) == Reason.ETAG_MISMATCH
     assert store.do("delete_group", deletion("ada", "6")).deleted
     store.forget_former_members()
-    assert store.rows() == before
+    assert store.data_rows() == before
     revision = store.machine.revision
     assert not store.do("delete_group", deletion("ada")).deleted
     assert store.machine.revision == revision

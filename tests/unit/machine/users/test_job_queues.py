@@ -323,6 +323,26 @@ def test_no_acknowledgement_removes_a_large_backlog_at_once(large: Pool) -> None
     assert large.acknowledge(300).acknowledged == 300
 
 
+@pytest.mark.parametrize("size", ["pool", "large"])
+def test_a_bounded_purge_keeps_what_arrived_later(size: str, request: pytest.FixtureRequest) -> None:
+    store: Pool = request.getfixturevalue(size)
+    later = {"seconds": store.now_ms // 1_000 + 60}
+    store.add(3)
+    store.add(1, deliver_time=later)
+    store.lease(2)
+    seen = store.queue()
+    bounds = {"before_seq": seen.next_seq, "through_revision": store.machine.revision}
+    store.add(2)
+    store.add(1, deliver_time=later)
+    assert store.do("purge_queue", message_pb2.PurgeQueueRequest(**QUEUE, **bounds)).purged == seen.live
+    assert store.lease(5)[1] == [seen.next_seq, seen.next_seq + 1]
+    while next(store.state.scan(*keys.of_user_range("bob", queue_removals.TAG)), None):
+        store.pass_time(2_000)
+    assert store.do("purge_queue", message_pb2.PurgeQueueRequest(**QUEUE, **bounds)).purged == 0
+    assert (store.queue().live, store.queue().scheduled) == (2, 1)
+    assert store.findings() == []
+
+
 def test_a_large_purge_hides_the_jobs_at_once(large: Pool, monkeypatch: pytest.MonkeyPatch) -> None:
     large.add(1, deliver_time={"seconds": large.now_ms // 1_000 + 2})
     large.report(large.lease(2)[0], release_seqs=[1, 2])

@@ -114,12 +114,12 @@ def test_prekey_takes_are_rate_limited_per_caller(bob: Bob) -> None:
 def test_removing_a_device_deletes_its_prekeys(bob: Bob) -> None:
     bob.do("remove_device", session_pb2.RemoveDeviceRequest(user_id="bob", device_id="phone"))
     bob.do("register_device", session_pb2.RegisterDeviceRequest(user_id="bob", device_id="phone"))
-    before = len(bob.rows())
+    before = len(bob.data_rows())
     bob.upload(prekeys(1, 2, last_resort=9), prekeys(5, algorithm=KYBER), identity="phone's")
     bob.taken("eve")
     check_laws(bob.state)
     bob.do("remove_device", session_pb2.RemoveDeviceRequest(user_id="bob", device_id="phone"))
-    assert len(bob.rows()) == before
+    assert len(bob.data_rows()) == before
 
 
 def test_restore_discards_prekeys_that_may_have_been_taken(bob: Bob) -> None:

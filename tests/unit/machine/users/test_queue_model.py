@@ -181,7 +181,7 @@ class QueueMachine(RuleBasedStateMachine):
         self.store.do("delete_group", group_pb2.DeleteGroupRequest(group_id="g"))
         self.store.pass_time(departures.KEPT_MS)
         self.store.pass_time(CURSOR_AGE_MS_MAX)  # ends the journals
-        left = {key for key in self.store.rows() if not key.endswith(b"\x00")} - self.rows
+        left = {key for key in self.store.data_rows() if not key.endswith(b"\x00")} - self.rows
         assert left <= {RESTORE_TIME}
 
     # --- sending ----------------------------------------------------------------------------------

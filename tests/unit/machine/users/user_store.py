@@ -12,6 +12,7 @@ from kvraft.machine import features
 from kvraft.machine.machine import BATCH_VERSION, Machine
 from kvraft.machine.results import Answer, Failed, GrantLeaseResult, UserDataResult
 from kvraft.machine.send_result import SendResult
+from kvraft.machine.users.core import keys
 from kvraft.v1 import message_pb2, user_data_pb2
 from tests.unit.machine.users.owned_state import OwnedState, slot_of_owner
 
@@ -85,3 +86,7 @@ class UserStore:
     def rows(self) -> dict[bytes, bytes]:
         """All but those of the machine itself, which hold the clock."""
         return {key: row for key, row in self.state.rows.items() if key[0]}
+
+    def data_rows(self) -> dict[bytes, bytes]:
+        """Like `rows`, without the audit log, which outlasts a deletion."""
+        return {key: row for key, row in self.rows().items() if not key.startswith(keys.AUDIT[0])}
