@@ -9,9 +9,11 @@ are rendered on the server and work without JavaScript; `static/console.js` only
     page_request  the request object passed to pages and actions
     table         the registry of pages and actions
     pages         page and action handlers
-    plans         previews and confirmation of actions
-    conversations   a user's conversations with their settings
-    notifications   explains why a device was or was not notified
+    plans         what an action will do
+    previews      submitted forms, and confirmations that work once
+    failures      errors in plain words
+    conversations  a user's conversations with their settings
+    notifications  explains why a device was or was not notified
     values        converts bytes to and from text, JSON and hexadecimal
     filters       formats numbers, sizes and times
     commands      `kvraft console`

@@ -24,6 +24,10 @@ STATUS_TIMEOUT_S = 1.0
 """A node that hangs must not hold up the page that shows it."""
 
 
+class EndUserError(ValueError):
+    """A login with an end user's token, which no page can use."""
+
+
 class Session:
     """A logged-in user, or all anonymous ones."""
 
@@ -32,7 +36,7 @@ class Session:
         self.client = connect(endpoints)
         self._connect = connect
         self._others: dict[str, Client] = {}
-        """Clients for the nodes of other cells, by address."""
+        """Clients for the nodes of other cells, by endpoints."""
         self.is_logged_in = is_logged_in
         self.login_s = self.active_s = monotonic()
         self._sample: tuple[float, Mapping[str, Status | KvraftError]] | None = None
@@ -54,12 +58,27 @@ class Session:
                 rates[endpoint] = Rates.between(old, status, now_s - then_s)
         return now, rates
 
+    def client_at(self, endpoints: str) -> Client:
+        """Returns a client for nodes that are not among the console's endpoints. Raises ValueError, because
+        a token is not sent to another host in plaintext."""
+        if endpoints not in self._others:
+            self._others[endpoints] = self._connect(endpoints)
+        return self._others[endpoints]
+
+    async def cell_clients(self) -> dict[int, Client]:
+        """Returns a client for each cell, or this session's own if the cluster is not sharded. Raises
+        KvraftError, ValueError."""
+        shard_map = await self.client.cells.shard_map(linearizable=False)
+        if not shard_map.is_sharded:
+            return {0: self.client}
+        return {cell.cell_id: self.client_at(",".join(cell.endpoints)) for cell in shard_map.live_cells}
+
     async def statuses_at(self, addresses: Sequence[str]) -> Mapping[str, Status | KvraftError]:
         """Queries nodes that are not among the console's endpoints."""
-        for address in set(addresses) - self._others.keys():
-            with suppress(ValueError):  # a token is not sent to another host in plaintext
-                self._others[address] = self._connect(address)
-        clients = [self._others[address] for address in addresses if address in self._others]
+        clients = []
+        for address in addresses:
+            with suppress(ValueError):
+                clients.append(self.client_at(address))
         responses = await asyncio.gather(
             *(client.with_timeout(STATUS_TIMEOUT_S).cluster.status_of_all() for client in clients)
         )
@@ -100,8 +119,9 @@ class Sessions:
         """Verifies a token, and returns the cookie of a new session. Raises ValueError, KvraftError."""
         session = Session(partial(self._connect, token), self._endpoints, is_logged_in=True)
         try:
-            await session.client.auth.who_am_i()
-        except KvraftError:
+            if (await session.client.auth.who_am_i()).user_id:
+                raise EndUserError
+        except (KvraftError, EndUserError):
             await session.close()
             raise
         for cookie in list(self._sessions):

@@ -3,15 +3,17 @@ the name of its template, and an action's has the name of its URL under `/do/`."
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable, Mapping
+from collections.abc import Awaitable, Callable, Mapping, Sequence
 from dataclasses import dataclass
 
 from kvraft.client import Grant
-from kvraft.console.page_request import PageRequest
+from kvraft.console.page_request import PageRequest, Parameters
 from kvraft.console.plans import Plan
 
 PageReader = Callable[[PageRequest], Awaitable[Mapping[str, object]]]
 Planner = Callable[[PageRequest], Awaitable[Plan]]
+Audience = Callable[[PageRequest], bool]
+Needs = Callable[[Parameters], Sequence[Grant]]
 
 
 @dataclass(frozen=True, slots=True)
@@ -21,6 +23,8 @@ class Page:
     path: str
     title: str
     in_menu: bool
+    is_for: Audience
+    """Returns whether a login can use the page."""
     read: PageReader
     """Reads the template's variables from the cluster. Raises KvraftError, HTTPException."""
 
@@ -31,8 +35,12 @@ class Action:
 
     label: str
     """The text of its button."""
-    needs: Callable[..., Grant]
-    """Returns the permission for a target. It only hides the button; the cluster enforces access."""
+    needs: Needs
+    """Returns the permissions for a target."""
+    fields: Mapping[str, str]
+    """The labels of the form's fields that the plan reads, by name. An edit leads to a new preview."""
+    inputs: Mapping[str, str]
+    """The same for the fields that are read only when the plan is applied."""
     plan: Planner
 
 
@@ -41,21 +49,30 @@ PAGES: list[Page] = []
 ACTIONS: dict[str, Action] = {}
 
 
-def page(path: str, title: str, *, in_menu: bool = True) -> Callable[[PageReader], PageReader]:
+def page(
+    path: str, title: str, is_for: Audience = lambda _: True, *, in_menu: bool = True
+) -> Callable[[PageReader], PageReader]:
     """Returns a decorator that registers a page."""
 
     def add(read: PageReader) -> PageReader:
-        PAGES.append(Page(path, title, in_menu, read))
+        PAGES.append(Page(path, title, in_menu, is_for, read))
         return read
 
     return add
 
 
-def action(label: str, needs: Callable[..., Grant]) -> Callable[[Planner], Planner]:
+def holders_of(*grants: str) -> Audience:
+    """Returns the audience that has any of these permissions."""
+    return lambda request: any(request.is_allowed(Grant.parse(grant)) for grant in grants)
+
+
+def action(
+    label: str, needs: Needs, fields: Mapping[str, str] | None = None, inputs: Mapping[str, str] | None = None
+) -> Callable[[Planner], Planner]:
     """Returns a decorator that registers an action."""
 
     def add(plan: Planner) -> Planner:
-        ACTIONS[plan.__name__] = Action(label, needs, plan)
+        ACTIONS[plan.__name__] = Action(label, needs, fields or {}, inputs or {}, plan)
         return plan
 
     return add

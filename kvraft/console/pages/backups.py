@@ -8,10 +8,10 @@ from kvraft.backup.schedule import AT_WORK, DONE
 from kvraft.client import Access, Client, Grant, Lease, LeaseNotFound, PermissionDenied, Resource
 from kvraft.console.page_request import PageRequest
 from kvraft.console.pages.audit import search
-from kvraft.console.table import page
+from kvraft.console.table import holders_of, page
 
 
-@page("/backups", "Backups")
+@page("/backups", "Backups", holders_of("read:cluster", "read:all-data"))
 async def backups(request: PageRequest) -> Mapping[str, object]:
     """Lists the backups in the audit log."""
     try:
@@ -19,7 +19,7 @@ async def backups(request: PageRequest) -> Mapping[str, object]:
     except PermissionDenied:
         made = []
     return {
-        "may": await request.is_allowed(Grant(Access.READ, Resource.ALL_DATA)),
+        "may": request.is_allowed(Grant(Access.READ, Resource.ALL_DATA)),
         "done": await _lease(request.client, DONE),
         "at_work": await _lease(request.client, AT_WORK),
         "made": made,

@@ -13,15 +13,15 @@ from kvraft.client.cell_health import LIST_S
 from kvraft.console.page_request import PageRequest
 from kvraft.console.pages.nodes import cluster_admin
 from kvraft.console.plans import Plan
-from kvraft.console.table import action, page
+from kvraft.console.table import action, holders_of, page
 
 
-@page("/cells", "Cells")
+@page("/cells", "Cells", holders_of("read:cluster"))
 async def cells(request: PageRequest) -> Mapping[str, object]:
     """Uses the node's own copy of the map, so that the page also works without a quorum in cell 0."""
     shard_map = await request.client.cells.shard_map(linearizable=False)
     statuses = await request.client.with_timeout(LIST_S).cells.list() if shard_map.is_sharded else ()
-    owner_id = request.text("id")
+    owner_id = request.id("id")
     return {
         "map": shard_map,
         "statuses": statuses,
@@ -38,7 +38,7 @@ def _ranges(shard_map: ShardMap, cell_id: int) -> list[str]:
     return [span_text(run.start, len(run)) for run in runs_of(shards)]
 
 
-@action("Move", cluster_admin)
+@action("Move", cluster_admin, {"first": "First shard", "count": "Count", "to": "Destination cell"})
 async def move_shards(request: PageRequest) -> Plan:
     """Queues one move. The cluster refuses it if it is unsafe."""
     first, count, destination = request.number("first"), request.number("count"), request.number("to")
@@ -61,8 +61,7 @@ async def move_shards(request: PageRequest) -> Plan:
         ),
         apply=apply,
         back="/cells",
-        version=source,
-        fields={name: request.text(name) for name in ("first", "count", "to")},
+        state=shard_map.owners[first : first + count],
     )
 
 
@@ -88,5 +87,5 @@ async def abort_move(request: PageRequest) -> Plan:
         ),
         apply=apply,
         back="/cells",
-        version=move.destination,
+        state=(move.shards, move.destination),
     )

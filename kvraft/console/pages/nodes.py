@@ -12,6 +12,7 @@ from starlette.exceptions import HTTPException
 from kvraft.client import (
     Access,
     Alarm,
+    AlarmKind,
     Grant,
     KvraftError,
     Member,
@@ -24,7 +25,8 @@ from kvraft.client import (
 )
 from kvraft.client.cell_health import LIST_S, cell_alarms, unlisted_alarm
 from kvraft.client.cluster import alarms_of
-from kvraft.console.page_request import PageRequest, link
+from kvraft.console.failures import cause_of, status_of
+from kvraft.console.page_request import PageRequest, Parameters, link
 from kvraft.console.plans import Plan
 from kvraft.console.table import action, page
 
@@ -57,6 +59,27 @@ class ClusterView:
     alarms: list[Alarm]
 
     @property
+    def leader_id(self) -> int:
+        """The leader's ID, or 0. Followers still name a leader that has just failed."""
+        named = self.newest.header.leader_id
+        is_leading = any(
+            node.member.id == named and node.role in ("leader", "unknown") for node in self.nodes
+        )
+        return named if is_leading else 0
+
+    @property
+    def problems(self) -> list[str]:
+        """What the console sees before the nodes raise an alarm, which takes them seconds."""
+        alarms = {(alarm.kind, alarm.member_id) for alarm in self.alarms}
+        down = [node.member.id for node in self.nodes if node.role == "down"]
+        found = [
+            f"Node {each} does not respond." for each in down if (AlarmKind.MEMBER_DOWN, each) not in alarms
+        ]
+        if not self.leader_id and all(kind is not AlarmKind.NO_LEADER for kind, _ in alarms):
+            found.append("No node is the leader.")
+        return found
+
+    @property
     def operations_per_s(self) -> float:
         return sum(node.rates.operations_per_s for node in self.nodes if node.rates)
 
@@ -84,7 +107,8 @@ def _node(member: Member, responses: Mapping[str, Status | KvraftError], rates: 
             return Node(member, role, response, rates.get(endpoint), "")
     problem = responses.get(member.client_address)
     if isinstance(problem, KvraftError):
-        return Node(member, "down", None, None, str(problem))
+        cause = "The node does not respond." if status_of(problem) in (503, 504) else cause_of(problem)
+        return Node(member, "down", None, None, cause)
     return Node(member, "unknown", None, None, "the node is not listed in the console's --endpoints")
 
 
@@ -133,15 +157,22 @@ def _requested_node(view: ClusterView, request: PageRequest) -> Node:
     raise HTTPException(404, f"node {request.number('id')} is not a member of the cluster")
 
 
-def cluster_admin(**_: object) -> Grant:
+def cluster_admin(_: Parameters) -> list[Grant]:
     """Returns the permission to administer the cluster."""
-    return Grant(Access.ADMIN, Resource.CLUSTER)
+    return [Grant(Access.ADMIN, Resource.CLUSTER)]
+
+
+async def _read_with_quorum(request: PageRequest) -> ClusterView:
+    """Like `read_cluster`, after a linearizable read. Without a quorum, a change would wait in a node's log,
+    and take effect after its failure was shown."""
+    await request.client.admin.audit(page_size=1)
+    return await read_cluster(request)
 
 
 @action("Make leader", cluster_admin)
 async def transfer_leadership(request: PageRequest) -> Plan:
     """Transfers leadership to the requested node."""
-    view = await read_cluster(request)
+    view = await _read_with_quorum(request)
     chosen = _requested_node(view, request).member.id
 
     async def apply() -> str:
@@ -156,14 +187,14 @@ async def transfer_leadership(request: PageRequest) -> Plan:
         ),
         apply=apply,
         back="/",
-        version=view.newest.header.term,
+        state=view.newest.header.term,
     )
 
 
 @action("Promote to voter", cluster_admin)
 async def promote_member(request: PageRequest) -> Plan:
     """Promotes a standby to a voter."""
-    chosen = _requested_node(await read_cluster(request), request).member
+    chosen = _requested_node(await _read_with_quorum(request), request).member
 
     async def apply() -> str:
         await request.client.cluster.promote_member(chosen.id)
@@ -174,14 +205,14 @@ async def promote_member(request: PageRequest) -> Plan:
         effects=("The node will count toward the quorum, so writes may have to wait for it.",),
         apply=apply,
         back=link("/node", id=chosen.id),
-        version=chosen.incarnation,
+        state=(chosen.incarnation, chosen.learner),
     )
 
 
 @action("Remove", cluster_admin)
 async def remove_member(request: PageRequest) -> Plan:
     """Removes a member permanently."""
-    view = await read_cluster(request)
+    view = await _read_with_quorum(request)
     chosen = _requested_node(view, request).member
     voters = sum(not other.member.learner for other in view.nodes if other.member.id != chosen.id)
 
@@ -198,15 +229,16 @@ async def remove_member(request: PageRequest) -> Plan:
         ),
         apply=apply,
         back="/",
-        version=chosen.incarnation,
+        state=(chosen.incarnation, voters),
         phrase=f"node {chosen.id}",
     )
 
 
-@action("Add a node", cluster_admin)
+@action("Add a node", cluster_admin, {"clients": "Client address", "peers": "Peer address", "standby": ""})
 async def add_member(request: PageRequest) -> Plan:
     """Adds a member, and shows the command that starts it."""
     clients, peers, is_standby = request.text("clients"), request.text("peers"), bool(request.text("standby"))
+    view = await _read_with_quorum(request)
 
     async def apply() -> str:
         added = await request.client.cluster.add_member(clients, peers, standby=is_standby)
@@ -232,7 +264,7 @@ async def add_member(request: PageRequest) -> Plan:
         ),
         apply=apply,
         back="/",
-        fields={"clients": clients, "peers": peers, "standby": "yes" if is_standby else ""},
+        state=[node.member.id for node in view.nodes],
     )
 
 
@@ -254,6 +286,6 @@ async def finalize_upgrade(request: PageRequest) -> Plan:
         ),
         apply=apply,
         back="/",
-        version=planned.previous_level,
+        state=(planned.previous_level, planned.feature_level),
         phrase="finalize",
     )

@@ -10,8 +10,8 @@ from starlette.exceptions import HTTPException
 from kvraft.client import Access, Grant, NotFound, Users
 from kvraft.console.conversations import rows_of
 from kvraft.console.notifications import explain
-from kvraft.console.page_request import PageRequest, link
-from kvraft.console.pages.queues import user_write
+from kvraft.console.page_request import PageRequest, Parameters, link
+from kvraft.console.pages.queues import device_of, reads_users, user_write
 from kvraft.console.plans import Plan
 from kvraft.console.table import action, page
 from kvraft.console.values import printable
@@ -23,10 +23,10 @@ SUSPENSION_HOURS_MAX = 1_000_000
 _NOTE = {"note": "Requester and reason (for the audit log)"}
 
 
-@page("/user", "Users")
+@page("/user", "Users", reads_users)
 async def user(request: PageRequest) -> Mapping[str, object]:
     """Shows one user by ID. The cluster cannot list its users."""
-    name, client = request.text("user"), request.client
+    name, client = request.id("user"), request.client
     if not name:
         return {"user": "", "devices": None}
     try:
@@ -40,7 +40,7 @@ async def user(request: PageRequest) -> Mapping[str, object]:
     status = await client.admin.user_status(name)
     is_suspended = status.suspension_end_time is not None
     conversations, has_more = await rows_of(client, name, contacts)
-    is_admin = await request.is_allowed(user_admin(user=name))
+    is_admin = request.is_allowed(*user_admin(request))
     return {
         "user": name,
         "undelivered": await client.admin.undelivered_messages(name) if is_admin else None,
@@ -65,10 +65,10 @@ async def user(request: PageRequest) -> Mapping[str, object]:
     }
 
 
-@page("/message", "Message", in_menu=False)
+@page("/message", "Message", reads_users, in_menu=False)
 async def message(request: PageRequest) -> Mapping[str, object]:
     """Shows the outcome of a message on each device of a user."""
-    ids = {name: request.text(name) for name in ("user", "sender", "message", "group")}
+    ids = {name: request.id(name) for name in ("user", "sender", "message", "group")}
     result = await request.client.admin.lookup_message(
         ids["sender"], ids["message"], to=ids["user"], group=ids["group"]
     )
@@ -78,7 +78,7 @@ async def message(request: PageRequest) -> Mapping[str, object]:
 @action("Log out everywhere", user_write)
 async def revoke_sessions(request: PageRequest) -> Plan:
     """Logs out all devices of a user."""
-    name = request.text("user")
+    name = request.id("user")
     devices = await request.client.sessions.list_devices(name)
     sessions = (await request.client.sessions.list(user_id=name)).sessions
 
@@ -94,19 +94,62 @@ async def revoke_sessions(request: PageRequest) -> Plan:
         ),
         apply=apply,
         back=link("/user", user=name),
-        version=devices.device_set_revision,
+        state=(devices.device_set_revision, devices.revoke_time, [session.epoch for session in sessions]),
     )
 
 
-def user_admin(*, user: str) -> Grant:
+@action("Log out", user_write)
+async def revoke_device(request: PageRequest) -> Plan:
+    """Logs out one device."""
+    user, device, name = await device_of(request)
+
+    async def apply() -> str:
+        revoked = await request.client.sessions.revoke(user, device.device_id)
+        return f"The device was logged out, and {revoked.closed_sessions} sessions were closed."
+
+    return Plan(
+        title=f"Log out {name}",
+        effects=(
+            "The device will lose its session, its push token and its login. Its messages are kept.",
+            "The user's other devices stay logged in, but may have to refresh their tokens.",
+        ),
+        apply=apply,
+        back=link("/user", user=user),
+        state=(device.create_revision, device.revoke_time),
+    )
+
+
+@action("Close session", user_write)
+async def close_session(request: PageRequest) -> Plan:
+    """Closes the session that a device has at the time of the preview."""
+    user, device, name = await device_of(request)
+    sessions = (await request.client.sessions.list(user_id=user)).sessions
+    epoch = next((each.epoch for each in sessions if each.device_id == device.device_id), None)
+    if epoch is None:
+        raise HTTPException(404, "the device has no session")
+
+    async def apply() -> str | None:
+        closed = (await request.client.sessions.close(user, device.device_id, epoch, audit=True)).closed
+        return "The session was closed." if closed else None
+
+    return Plan(
+        title=f"Close the session of {name}",
+        effects=("Only this session will end. The device stays logged in, and can connect again.",),
+        apply=apply,
+        back=link("/user", user=user),
+        state=epoch,
+    )
+
+
+def user_admin(target: Parameters) -> list[Grant]:
     """Returns the permission to suspend or erase a user, or to look up their messages."""
-    return Grant(Access.ADMIN, Users(user))
+    return [Grant(Access.ADMIN, Users(target.id("user")))]
 
 
-@action("Suspend", user_admin)
+@action("Suspend", user_admin, inputs={"hours": f"Duration in hours (default: {SUSPENSION_HOURS})", **_NOTE})
 async def suspend_user(request: PageRequest) -> Plan:
     """Suspends a user for a number of hours from the confirmation."""
-    name = request.text("user")
+    name = request.id("user")
     current = (await request.client.admin.user_status(name)).suspension_end_time
 
     async def apply() -> str:
@@ -125,16 +168,15 @@ async def suspend_user(request: PageRequest) -> Plan:
         ),
         apply=apply,
         back=link("/user", user=name),
-        version=int(current.timestamp()) if current else 0,
+        state=current,
         warning=f"This replaces the suspension until {current:%Y-%m-%d %H:%M} UTC." if current else "",
-        inputs={"hours": f"Duration in hours (default: {SUSPENSION_HOURS})", **_NOTE},
     )
 
 
-@action("End suspension", user_admin)
+@action("End suspension", user_admin, inputs=_NOTE)
 async def unsuspend_user(request: PageRequest) -> Plan:
     """Ends a suspension early."""
-    name = request.text("user")
+    name = request.id("user")
     current = (await request.client.admin.user_status(name)).suspension_end_time
 
     async def apply() -> str:
@@ -146,15 +188,14 @@ async def unsuspend_user(request: PageRequest) -> Plan:
         effects=("The user will be able to connect and send again.",),
         apply=apply,
         back=link("/user", user=name),
-        version=int(current.timestamp()) if current else 0,
-        inputs=_NOTE,
+        state=current,
     )
 
 
-@action("Erase", user_admin)
+@action("Erase", user_admin, inputs=_NOTE)
 async def erase_user(request: PageRequest) -> Plan:
     """Erases all data of a user."""
-    name = request.text("user")
+    name = request.id("user")
     devices = await request.client.sessions.list_devices(name)
     queues = (await request.client.messages.queues(name)).queues
     waiting = sum(queue.live + queue.scheduled for queue in queues)
@@ -162,8 +203,8 @@ async def erase_user(request: PageRequest) -> Plan:
     async def apply() -> str:
         erased = await request.client.admin.erase_user(name, note=request.text("note"))
         return (
-            f"{erased.removed_rows:,} rows were erased. The Tasks page tracks their removal from the "
-            "nodes' files."
+            f"{erased.removed_rows:,} rows were erased. The Tasks page shows when their removal from the "
+            "nodes' files is due."
         )
 
     return Plan(
@@ -171,11 +212,11 @@ async def erase_user(request: PageRequest) -> Plan:
         effects=(
             f"{len(devices.devices)} devices, {waiting:,} queued messages, and all contacts, blocks, "
             "group memberships, conversation history and media files will be deleted permanently.",
-            "Messages that this user sent to others are kept.",
+            "That includes data which arrives before you confirm. Messages that this user sent to others are "
+            "kept.",
         ),
         apply=apply,
         back="/tasks",
-        version=devices.device_set_revision,
+        state=devices.device_set_revision,
         phrase=printable(name),
-        inputs=_NOTE,
     )

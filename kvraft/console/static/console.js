@@ -2,36 +2,57 @@
 "use strict";
 
 const INTERVAL_MS = 2000;
+const STALE_MS = 5000;
+const TIMEOUT_MS = 30000;
 const POINTS = 60;
 const trends = new Map();
+const indicator = document.getElementById("live");
+let updated = new Date();
+let obstacle = "";
 
 async function refresh() {
-  const indicator = document.getElementById("live");
+  const started = new Date();
   try {
-    const response = await fetch(location.href, { headers: { "X-Live": "1" } });
+    const signal = AbortSignal.timeout(TIMEOUT_MS);
+    const response = await fetch(location.href, { headers: { "X-Live": "1" }, signal });
     const page = new DOMParser().parseFromString(await response.text(), "text/html");
     const parts = [...document.querySelectorAll("[data-live]")];
-    if (response.redirected || parts.some((part) => !page.getElementById(part.id))) {
-      location.reload(); // the page has changed: an error began or ended, or the session expired
-      return;
+    if (response.status >= 500 && !document.getElementById("error")) {
+      obstacle = "the cluster is unavailable";
+    } else if (response.redirected || parts.some((part) => !page.getElementById(part.id))) {
+      // An error began or ended, or the login expired. No live page is the response to a POST.
+      location.reload();
+    } else {
+      const areCurrent = parts.map((part) => replace(part, page.getElementById(part.id)));
+      obstacle = areCurrent.every(Boolean) ? "" : "text is selected";
+      if (!obstacle) updated = started;
     }
-    for (const part of parts) replace(part, page.getElementById(part.id));
-    indicator.textContent = "live";
-    indicator.classList.remove("late");
   } catch {
-    indicator.textContent = "console unreachable";
-    indicator.classList.add("late");
+    obstacle = "the console is unreachable";
   }
+  showAge();
 }
 
+// Runs on a timer of its own, because a refresh can hang.
+function showAge() {
+  const isStale = obstacle !== "" || Date.now() - updated > STALE_MS;
+  const since = `stale since ${updated.toISOString().slice(11, 19)} UTC`;
+  const text = isStale ? `${since}: ${obstacle || "waiting for the console"}` : "live";
+  if (indicator.textContent !== text) indicator.textContent = text;
+  indicator.className = isStale ? "late" : "current";
+  document.body.classList.toggle("stale", isStale);
+}
+
+// Returns false if the part stays outdated, so that the selection in it survives.
 function replace(part, fresh) {
   draw(fresh);
+  if (part.innerHTML === fresh.innerHTML) return true;
   const selection = getSelection();
-  const hasSelection = !selection.isCollapsed && part.contains(selection.anchorNode);
-  if (hasSelection || part.innerHTML === fresh.innerHTML) return;
+  if (!selection.isCollapsed && part.contains(selection.anchorNode)) return false;
   const focused = part.contains(document.activeElement) && document.activeElement.getAttribute("href");
   part.replaceWith(fresh);
   if (focused) fresh.querySelector(`[href="${CSS.escape(focused)}"]`)?.focus();
+  return true;
 }
 
 // Draws a sparkline of the recent values of each number with `data-trend`.
@@ -59,4 +80,12 @@ async function live() {
   setTimeout(live, INTERVAL_MS);
 }
 
-if (document.querySelector("[data-live]")) setTimeout(live, INTERVAL_MS);
+if (document.querySelector("[data-live]")) {
+  setTimeout(live, INTERVAL_MS);
+  setInterval(showAge, INTERVAL_MS / 4);
+}
+
+// After Back, a browser may show a page from its memory, although the login or the preview has ended.
+addEventListener("pageshow", (event) => {
+  if (event.persisted && !document.querySelector("textarea")) location.reload();
+});

@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+import asyncio
 import html
 import re
 from collections.abc import Iterator, Mapping
+from concurrent.futures import ThreadPoolExecutor
 from datetime import UTC, datetime, timedelta
 from http import HTTPStatus
 from http.cookies import SimpleCookie
@@ -15,12 +17,22 @@ import pytest
 
 from kvraft.backup.parts import verify
 from kvraft.client import Access, Grant, KeyRange, NotFound, PushOutcome, Put, SyncClient, Users
+from kvraft.console import sessions
+from kvraft.console.app import application
+from kvraft.console.commands import ConsoleSettings
 from kvraft.testing import LocalCluster
 from tests.cluster.support.fronts import Front, front
 from tests.cluster.support.harness import until
 from tests.unit.cli.test_repeated_options import JWKS
 
 SECRET = "what ann writes to bob"
+
+
+def hidden_fields(page: str) -> dict[str, str]:
+    found = re.findall(r'<input type="hidden" name="(.*?)" value="(.*?)">', page, re.DOTALL)
+    found += re.findall(r'<input name="(.*?)" value="(.*?)" maxlength', page)
+    found += re.findall(r'<textarea name="(.*?)".*?>\n(.*?)</textarea>', page, re.DOTALL)
+    return {html.unescape(name): html.unescape(value) for name, value in found}
 
 
 class Visitor:
@@ -47,9 +59,7 @@ class Visitor:
     @property
     def hidden(self) -> dict[str, str]:
         """What the forms of this page send if nobody changes them."""
-        found = re.findall(r'<input type="hidden" name="(.*?)" value="(.*?)">', self.page, re.DOTALL)
-        found += re.findall(r'<textarea name="(.*?)".*?>\n(.*?)</textarea>', self.page, re.DOTALL)
-        return {html.unescape(name): html.unescape(value) for name, value in found}
+        return hidden_fields(self.page)
 
     def do(self, url: str, typed: str = "", form: Mapping[str, str] | None = None) -> str:
         """Asks for something, confirms it, and returns what was done."""
@@ -136,6 +146,7 @@ def test_console_addresses_any_id_exactly(
 ) -> None:
     client.sessions.register_device(user, "phone")
     assert f"<h1>{shown}</h1>" in visitor.go("/user?" + urlencode({"user": user}))
+    assert f"<h1>{shown}</h1>" in visitor.go("/user?" + urlencode({"user": shown}))
     (erase,) = re.findall(r'href="(/do/erase_user.*?)"', visitor.page)
     visitor.do(erase, typed=shown)
     with pytest.raises(NotFound):
@@ -146,7 +157,7 @@ def test_console_addresses_any_id_exactly(
 def test_a_form_keeps_the_bytes_of_a_key(client: SyncClient, visitor: Visitor) -> None:
     client.kv.put(b"raw\xff\n/a", b"found-by-its-bytes")
     (prefix,) = re.findall(r'name="key" value="(.*?)"', visitor.go("/keys?prefix=raw%FF%0A/"))
-    assert "found-by-its-bytes" in visitor.go("/key?" + urlencode(visitor.hidden | {"key": f"{prefix}a"}))
+    assert "found-by-its-bytes" in visitor.go("/key?" + urlencode({"key": f"{prefix}a"}))
     client.kv.delete(b"raw\xff\n/a")
 
 
@@ -167,7 +178,7 @@ def test_invalid_console_url_shows_an_error_with_its_status(visitor: Visitor) ->
         "/queue?user=ann&device=none": HTTPStatus.NOT_FOUND,
         "/queues?order=x": HTTPStatus.BAD_REQUEST,
         "/key?key=": HTTPStatus.BAD_REQUEST,
-        "/key?key=config/a&as=x": HTTPStatus.BAD_REQUEST,
+        "/user?user=%5Cud800": HTTPStatus.BAD_REQUEST,
         "/?" + "&".join(map("a{}=".format, range(200))): HTTPStatus.BAD_REQUEST,
     }.items():
         assert '<p class="alarm">' in visitor.go(url), url
@@ -242,10 +253,67 @@ def test_console_range_delete_spares_keys_written_meanwhile(client: SyncClient, 
         client.kv.batch_write([Put(key, b"") for key in keys[start : start + 400]])
     assert "1,200 keys" in visitor.go("/do/delete_keys?prefix=old/")
     confirmed = visitor.hidden | {"typed": "old/"}
-    client.kv.put(keys[-1], b"new")
-    assert "1,000 keys were deleted. 200 remain" in visitor.go("/do/delete_keys?prefix=old/", confirmed)
-    assert client.kv.get(keys[-1]).kv is not None
-    assert "200 keys were deleted." in visitor.do("/do/delete_keys?prefix=old/", "old/")
+    client.kv.put(keys[600], b"new")
+    assert "1,199 keys were deleted. 1 remain" in visitor.go("/do/delete_keys?prefix=old/", confirmed)
+    assert client.kv.get(keys[600]).kv is not None
+    assert "1 keys were deleted." in visitor.do("/do/delete_keys?prefix=old/", "old/")
+
+
+def test_a_prefix_is_deleted_however_large_its_values(client: SyncClient, visitor: Visitor) -> None:
+    for number in range(40):
+        client.kv.put(b"large/%02d" % number, bytes(1_000_000))
+    assert visitor.do("/do/delete_keys?prefix=large/", "large/") == "40 keys were deleted."
+
+
+def test_a_saved_key_keeps_its_ttl(client: SyncClient, visitor: Visitor) -> None:
+    client.kv.put(b"brief", b"1", ttl_s=3_600, owner="ann")
+    expire_time = client.kv.get(b"brief", owner="ann").kv.expire_time
+    visitor.go("/key?key=brief&owner=ann")
+    visitor.do("/do/put_key?key=brief&owner=ann", form=visitor.hidden | {"value": "2"})
+    saved = client.kv.get(b"brief", owner="ann").kv
+    assert (saved.value, saved.expire_time) == (b"2", expire_time)
+
+
+def test_an_edit_in_the_preview_is_previewed_again(client: SyncClient, visitor: Visitor) -> None:
+    url = "/do/put_key?key=drafted"
+    visitor.go(url, {"as": "text", "value": "first"})
+    assert '<div class="added">+second</div>' in visitor.go(url, visitor.hidden | {"value": "second"})
+    assert visitor.status == HTTPStatus.OK
+    assert client.kv.get(b"drafted").kv is None
+    assert "Saved" in visitor.go(url, visitor.hidden)
+
+
+def test_simultaneous_confirmations_apply_once(client: SyncClient, console: Front, visitor: Visitor) -> None:
+    client.sessions.register_device("twice", "phone")
+    url, forms = "/do/revoke_sessions?user=twice", []
+    for _ in range(2):
+        visitor.go(url)
+        forms += [urlencode(visitor.hidden)] * 2
+    cookie = {"Cookie": f"kvraft={visitor.cookies['kvraft']}"}
+    with ThreadPoolExecutor(len(forms)) as pool:
+        answers = list(pool.map(lambda form: console.ask("POST", url, form, cookie), forms))
+    assert {answer.status for answer in answers} == {HTTPStatus.SEE_OTHER}
+    assert visitor.go("/audit?user=twice").count("RevokeSessions") == 1
+
+
+def test_a_lease_is_not_revoked_with_more_than_its_preview(client: SyncClient, visitor: Visitor) -> None:
+    lease_id = client.lease.grant(600).lease_id
+    url = f"/do/revoke_lease?id={lease_id}"
+    assert "0 sessions" in visitor.go(url)
+    client.sessions.open("ann", "phone", lease_id)
+    assert "has changed since the preview" in visitor.go(url, visitor.hidden | {"typed": str(lease_id)})
+    assert "1 sessions" in visitor.page
+    client.lease.revoke(lease_id)
+
+
+@pytest.mark.parametrize(
+    "url", ["/user?user=", "/keys?owner=", "/key?owner=ann&key=", "/message?user=ann&sender="]
+)
+def test_an_invalid_field_keeps_its_form(visitor: Visitor, url: str) -> None:
+    typed = "x" * 2_000
+    assert f'value="{typed}"' in visitor.go(url + typed)
+    assert "failed:" not in visitor.page
+    assert "INVALID_ARGUMENT" not in visitor.page
 
 
 def test_console_logs_out_and_erases_a_user_with_an_audit_entry(client: SyncClient, visitor: Visitor) -> None:
@@ -268,6 +336,7 @@ def test_console_logs_out_and_erases_a_user_with_an_audit_entry(client: SyncClie
     visitor.go("/do/erase_user?user=eve", visitor.hidden | {"typed": "eve", "note": "request 17"})
     assert "rows were erased" in visitor.page
     assert "request 17" in visitor.go("/tasks")
+    assert re.search(r"waiting for .*?</td>\s*<td><time", visitor.page), "the due time"
     assert "request 17" in visitor.go("/audit?user=eve&what=erase-user")
     assert "request 17" not in visitor.go("/audit?user=bob")
 
@@ -342,12 +411,13 @@ def test_a_user_is_suspended_for_a_time(client: SyncClient, visitor: Visitor) ->
     assert "0 B <small>of 1 GiB" in visitor.go("/user?user=lee")
     assert ("/do/suspend_user" in visitor.page, "/do/unsuspend_user" in visitor.page) == (True, False)
     url, start = "/do/suspend_user?user=lee", datetime.now(UTC)
-    visitor.go(url)
-    confirmed = visitor.hidden
     for hours in ("0", "soon", "9" * 30):
-        visitor.go(url, confirmed | {"hours": hours})
+        visitor.go(url)
+        visitor.go(url, visitor.hidden | {"hours": hours, "note": "report 20"})
         assert visitor.status == HTTPStatus.BAD_REQUEST
-    visitor.go(url, confirmed | {"hours": "48", "note": "report 21"})
+        assert 'name="note" value="report 20"' in visitor.page
+    visitor.go(url)
+    visitor.go(url, visitor.hidden | {"hours": "48", "note": "report 21"})
     end = client.admin.user_status("lee").suspension_end_time
     assert end is not None
     assert start - timedelta(seconds=1) <= end - timedelta(hours=48) <= datetime.now(UTC)
@@ -446,17 +516,15 @@ def test_console_uses_only_the_visitors_permissions() -> None:
             assert ("/do/suspend_user" in root.page, "/do/suspend_user" in sam.page) == (True, False)
             assert row_of(root.page, "Conversations", "team").endswith(" 1 h 0 min")
             assert row_of(sam.page, "Conversations", "team").endswith(" unknown")  # not permitted to read it
-            sam.go("/do/delete_key?key=key")
-            assert "[FORBIDDEN]" in sam.go("/do/delete_key?key=key", sam.hidden)
+            assert "lack the permission" in sam.go("/do/delete_key?key=key")
+            assert "confirmation" not in sam.hidden
             assert sam.status == HTTPStatus.FORBIDDEN
             assert tokens["sam"].token_id in root.go("/auth")
             assert "requires aal=aal2" in root.page
             assert tokens["sam"].token_id not in sam.go("/auth")
-            for url in ("/audit", "/leases"):
+            for url in ("/audit", "/leases", "/backups"):
                 sam.go(url)
                 assert sam.status == HTTPStatus.FORBIDDEN, url
-            assert "No scheduled backup was found" in sam.go("/backups")
-            assert "Download" not in sam.page
 
             client.auth.delete_token(tokens["sam"].token_id)
             assert 'name="token"' in sam.go("/keys")
@@ -464,6 +532,38 @@ def test_console_uses_only_the_visitors_permissions() -> None:
             assert 'name="token"' in root.go("/logout", {})
             root.cookies = old
             assert 'name="token"' in root.go("/")
+
+
+def test_an_idle_login_expires_and_its_draft_survives(monkeypatch: pytest.MonkeyPatch) -> None:
+    httpx = pytest.importorskip("httpx", reason="httpx is not installed: make tools")
+    now_s = [0.0]
+    monkeypatch.setattr(sessions, "monotonic", lambda: now_s[0])
+
+    async def story(endpoints: str, token: str) -> None:
+        transport = httpx.ASGITransport(application(ConsoleSettings(endpoints=endpoints)))
+        async with httpx.AsyncClient(
+            transport=transport, base_url="http://localhost", follow_redirects=True
+        ) as web:
+            await web.post("/login?next=/keys", data={"token": token})
+            url, draft = "/do/put_key?key=idle", {"as": "text", "value": "my draft"}
+            form = hidden_fields((await web.post(url, data=draft)).text)
+            now_s[0] += sessions.IDLE_S
+            assert (await web.get("/keys", headers={"X-Live": "1"})).url.path == "/keys"
+            now_s[0] += 1
+            login = await web.post(url, data=form)
+            assert login.url.path == "/login"
+            assert "Your login has ended. The action was not applied." in login.text
+            preview = await web.post(login.url, data={"token": token})
+            assert "The key will be created" in preview.text
+            assert hidden_fields(preview.text)["value"] == "my draft"
+            assert "already used" in (await web.post(url, data=form)).text
+            await web.post("/logout")
+
+    with LocalCluster(1) as cluster, SyncClient(cluster.endpoints) as client:
+        client.auth.update_principal("root", ["admin"])
+        token = client.auth.create_token("root").token
+        client.auth.enable()
+        asyncio.run(story(cluster.endpoints, token))
 
 
 def test_console_cookie_is_http_only_and_same_site(console: Front) -> None:

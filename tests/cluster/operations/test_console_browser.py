@@ -5,16 +5,27 @@ Needs Chromium, and Playwright, which drives it (`make tools`).
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+import re
+import signal
+import ssl
+import subprocess
+from collections.abc import Callable, Iterator
+from contextlib import ExitStack
+from functools import partial
 from pathlib import Path
 from typing import Any
 
 import pytest
 
-from kvraft.client import SyncClient
+from kvraft.client import KeyRange, Put, SyncClient
+from kvraft.console import pages  # noqa: F401 - fills the table
+from kvraft.console.table import ACTIONS
+from kvraft.local.ports import free_ports
 from kvraft.testing import LocalCluster
+from kvraft.tls.authority import Authorities
+from tests.cluster.support.console_actions import CASES, CONSOLE_USER, Case, Site
 from tests.cluster.support.fronts import Front, front
-from tests.cluster.support.harness import PATIENCE_S
+from tests.cluster.support.harness import PATIENCE_S, tls_flags, until
 from tests.support import requirements
 
 playwright = pytest.importorskip("playwright.sync_api", reason="Playwright is not installed: make tools")
@@ -46,28 +57,31 @@ CONTRASTS = (Path(__file__).parents[1] / "programs" / "contrasts.js").read_text(
 
 @pytest.fixture(scope="module")
 def cluster() -> Iterator[LocalCluster]:
-    with LocalCluster() as cluster:
+    with LocalCluster(cells=2, auth=True) as cluster:
         yield cluster
 
 
 @pytest.fixture(scope="module")
-def token(cluster: LocalCluster) -> str:
-    """Of an administrator."""
-    with SyncClient(cluster.endpoints) as client:
+def client(cluster: LocalCluster) -> Iterator[SyncClient]:
+    with SyncClient(
+        cluster.endpoints, tls=cluster.tls, token=cluster.admin_token, timeout_s=PATIENCE_S
+    ) as client:
         for user in ("ann", "bob"):
             client.sessions.register_device(user, "phone")
         client.messages.send("ann", to="bob", text="hi", keep_history=True)
         client.kv.put(b"config/limits", b'{"messages":100}')
-        client.auth.update_principal("root", ["admin"])
-        token = client.auth.create_token("root").token
-        client.auth.enable()
-    return token
+        yield client
 
 
 @pytest.fixture(scope="module")
-def client(cluster: LocalCluster, token: str) -> Iterator[SyncClient]:
-    with SyncClient(cluster.endpoints, token=token) as client:
-        yield client
+def site(cluster: LocalCluster, client: SyncClient) -> Site:
+    return Site(cluster, client)
+
+
+@pytest.fixture(scope="module")
+def token(site: Site) -> str:
+    """Of an administrator who uses only the console."""
+    return site.token(CONSOLE_USER, "admin")
 
 
 @pytest.fixture(scope="module")
@@ -79,31 +93,71 @@ def browser() -> Iterator[Any]:
 
 
 @pytest.fixture(scope="module")
-def console(cluster: LocalCluster, token: str) -> Iterator[Front]:
-    with front(cluster.endpoints, command="console") as console:
+def console(cluster: LocalCluster) -> Iterator[Front]:
+    with front(cluster.endpoints, *tls_flags(cluster.tls), command="console") as console:
         yield console
 
 
 @pytest.fixture(scope="module")
-def login(browser: Any, console: Front, token: str) -> Any:
-    """What the browser keeps of an administrator who has logged in."""
-    context = browser.new_context(base_url=f"http://localhost:{console.port}")
-    page = context.new_page()
-    page.goto("/keys")
+def new_context(browser: Any, console: Front) -> Callable[..., Any]:
+    def create(**options: Any) -> Any:
+        context = browser.new_context(**{"base_url": f"http://localhost:{console.port}", **options})
+        context.set_default_timeout(1_000 * PATIENCE_S)
+        return context
+
+    return create
+
+
+def log_in(page: Any, token: str) -> None:
     page.get_by_label("Token").fill(token)
-    page.keyboard.press("Enter")
-    page.get_by_role("heading", name="Keys").wait_for()
-    kept = context.storage_state()
-    context.close()
-    return kept
+    submit(page, page.get_by_role("button", name="Log in"))
+
+
+def submit(page: Any, button: Any) -> None:
+    """Clicks, and waits for the next page."""
+    with page.expect_navigation():
+        button.click()
+
+
+def confirm(page: Any) -> None:
+    if (typed := page.locator("input[name=typed]")).count():
+        typed.fill(page.locator("label code").inner_text())
+    submit(page, page.locator("main button").last)
+
+
+def text_of(page: Any) -> str:
+    return page.locator("main").inner_text()
+
+
+@pytest.fixture(scope="module")
+def login(new_context: Callable[..., Any], token: str) -> Any:
+    """What the browser keeps of an administrator who has logged in."""
+    with new_context() as context:
+        page = context.new_page()
+        page.goto("/keys")
+        log_in(page, token)
+        return context.storage_state()
 
 
 @pytest.fixture
-def page(browser: Any, console: Front, login: Any) -> Iterator[Any]:
+def visit(new_context: Callable[..., Any]) -> Iterator[Callable[[str], Any]]:
+    """Returns a page of another browser after a login with a token."""
+    with ExitStack() as stack:
+
+        def open_page(token: str) -> Any:
+            page = stack.enter_context(new_context()).new_page()
+            page.goto("/auth")
+            log_in(page, token)
+            return page
+
+        yield open_page
+
+
+@pytest.fixture
+def page(new_context: Callable[..., Any], login: Any) -> Iterator[Any]:
     """A page of theirs. Whatever the browser complains of fails the test, such as what its policy does not
     let it load."""
-    context = browser.new_context(base_url=f"http://localhost:{console.port}", storage_state=login)
-    context.set_default_timeout(1_000 * PATIENCE_S)
+    context = new_context(storage_state=login)
     page, complaints = context.new_page(), list[str]()
 
     def complain(message: Any) -> None:
@@ -129,7 +183,7 @@ def test_console_page_updates_after_a_leader_failure(
     page.evaluate("document.title = 'not loaded again'")
     cluster.kill(victim)
     row.get_by_text("down").wait_for()
-    page.get_by_role("row").get_by_text("leader").wait_for()
+    page.get_by_role("row").get_by_text("leader", exact=True).wait_for()
     cluster.start(victim)
     row.get_by_text("follower").wait_for()
     assert page.title() == "not loaded again"
@@ -191,3 +245,318 @@ def test_every_page_can_be_read_on_a_phone(page: Any) -> None:
         for scheme in ("light", "dark"):
             page.emulate_media(color_scheme=scheme)
             assert page.evaluate(CONTRASTS) == [], (url, scheme)
+
+
+def test_a_failed_confirmation_is_not_repeated_by_a_timer(site: Site, page: Any) -> None:
+    user = site.user("waiting", cell=0)
+    page.clock.install()
+    page.goto(f"/do/erase_user?user={user}")
+    page.get_by_label("Requester").fill("asked by mail")
+    with site.without_quorum():
+        confirm(page)
+    assert "quorum" in text_of(page)
+    assert "was not applied" in text_of(page)
+    requests: list[str] = []
+    page.on("request", lambda request: requests.append(request.method))
+    page.clock.run_for(60_000)
+    page.reload()
+    assert "POST" not in requests
+    assert page.get_by_label("Requester").input_value() == "asked by mail"
+    assert site.client.sessions.list_devices(user).devices
+
+
+def test_a_purge_deletes_only_what_its_preview_showed(site: Site, page: Any) -> None:
+    user = site.user("purged", messages=1)
+    page.goto(f"/do/purge_queue?user={user}&device=phone")
+    site.user("purged", messages=1)
+    confirm(page)
+    site.user("purged", messages=2)
+    page.reload()
+    assert "1 messages were deleted" in text_of(page)
+    assert site.client.messages.queue(user, "phone").queue.live == 3
+
+
+@pytest.mark.parametrize("cell", [0, 1])
+def test_the_audit_page_names_a_help_desk_in_any_cell(site: Site, visit: Any, page: Any, cell: int) -> None:
+    user = site.user("helped", cell=cell, messages=1, dead_letters=1)
+    site.client.sessions.open(user, "phone", site.client.lease.grant(600).lease_id)
+    desk = visit(site.token("desk", grants=["write:users:"]))
+    for action in ("purge_queue", "redrive_dead_letters", "close_session", "revoke_sessions"):
+        desk.goto(f"/do/{action}?user={user}&device=phone")
+        confirm(desk)
+    page.goto(f"/audit?user={user}&who=desk")
+    subjects = [text.split()[0] for text in page.locator("tbody td:nth-child(4)").all_inner_texts()]
+    assert subjects == ["RevokeSessions", "CloseSession", "RedriveDeadLetters", "PurgeQueue"]
+
+
+def test_one_devices_session_is_closed_alone(site: Site, page: Any) -> None:
+    lease_id, user, other = site.client.lease.grant(600).lease_id, site.user("closed"), site.user("spared")
+    site.client.sessions.register_device(user, "laptop")
+    for device in ((user, "phone"), (user, "laptop"), (other, "phone")):
+        site.client.sessions.open(*device, lease_id)
+    page.goto(f"/user?user={user}")
+    submit(page, page.get_by_role("row").filter(has_text="laptop").get_by_role("link", name="Close session"))
+    confirm(page)
+    assert [each.device_id for each in site.client.sessions.all(lease_id)] == ["phone", "phone"]
+    page.goto(f"/do/revoke_lease?id={lease_id}")
+    assert "2 sessions of 2 users will be closed" in text_of(page)
+    assert page.get_by_label("Type").count() == 1
+
+
+def test_a_draft_that_back_restores_still_conflicts(client: SyncClient, page: Any) -> None:
+    client.kv.put(b"back", b"first")
+    page.goto("/key?key=back")
+    page.get_by_label("Value").fill("mine")
+    submit(page, page.get_by_role("button", name="Save"))
+    client.kv.put(b"back", b"theirs")
+    page.go_back()
+    playwright.expect(page.get_by_label("Value")).to_have_value("mine")
+    submit(page, page.get_by_role("button", name="Save"))
+    assert "modified while you were editing" in text_of(page)
+    assert page.locator(".removed").inner_text() == "-theirs"
+
+
+def test_a_reloaded_editor_has_no_false_conflict(client: SyncClient, page: Any) -> None:
+    page.goto("/key?key=reloaded")
+    client.kv.put(b"reloaded", b"theirs")
+    page.reload()
+    assert page.get_by_label("Value").input_value() == "theirs"
+    submit(page, page.get_by_role("button", name="Save"))
+    assert page.get_by_role("alert").count() == 0
+
+
+def test_another_format_keeps_the_edits(page: Any) -> None:
+    page.goto("/key?key=formats")
+    page.get_by_label("Value").fill("ab")
+    submit(page, page.get_by_role("button", name="hex"))
+    assert page.get_by_label("Value").input_value() == "61 62"
+    for typed, shown in (("61 ff", "61 ff"), ("6", "6"), ("61 63", "ac")):
+        page.get_by_label("Value").fill(typed)
+        submit(page, page.get_by_role("button", name="text"))
+        assert page.get_by_label("Value").input_value() == shown
+
+
+def test_a_prefix_deletion_covers_exactly_the_previewed_keys(client: SyncClient, page: Any) -> None:
+    client.kv.batch_write([Put(b"ten/%d" % number, b"") for number in range(10)])
+    page.goto("/do/delete_keys?prefix=ten/")
+    client.kv.put(b"ten/5-new", b"")
+    confirm(page)
+    assert "10 keys were deleted" in text_of(page)
+    assert [kv.key for kv in client.kv.range(KeyRange.prefix(b"ten/")).kvs] == [b"ten/5-new"]
+
+
+def test_a_redrive_covers_exactly_the_previewed_messages(site: Site, page: Any) -> None:
+    user = site.user("redriven", dead_letters=2)
+    page.goto(f"/do/redrive_dead_letters?user={user}&device=phone")
+    site.user("redriven", dead_letters=1)
+    confirm(page)
+    assert "2 messages were requeued" in text_of(page)
+    assert site.client.messages.queue(user, "phone").queue.dead_letters == 1
+
+
+@pytest.mark.parametrize(
+    ("grant", "menu"),
+    [
+        ("write:keys:cfg/", "Overview Keys Auth Tasks"),
+        ("read:users:a", "Overview Users Auth Tasks"),
+        ("write:users:", "Overview Queues Users Auth Tasks"),
+        ("read:cluster", "Overview Cells Leases Auth Backups Tasks"),
+        ("read:all-data", "Overview Auth Audit Backups Tasks"),
+    ],
+)
+def test_a_role_is_offered_only_pages_that_it_can_use(site: Site, visit: Any, grant: str, menu: str) -> None:
+    page = visit(site.token(re.sub(r"\W", "-", grant) + "role", grants=[grant]))
+    links = page.get_by_role("navigation").get_by_role("link")
+    assert links.all_inner_texts() == menu.split()
+    for url in [link.get_attribute("href") for link in links.all()]:
+        assert page.request.get(url).status == 200, url
+
+
+def test_a_role_sees_and_deletes_the_keys_of_its_prefix(site: Site, visit: Any, page: Any) -> None:
+    site.client.kv.put(b"cfg/a", b"")
+    limited = visit(site.token("cfg", grants=["write:keys:cfg/"]))
+    submit(limited, limited.get_by_role("link", name="Keys"))
+    assert limited.get_by_role("rowheader").all_inner_texts() == ["cfg/"]
+    submit(limited, limited.get_by_role("link", name="cfg/").first)
+    submit(limited, limited.get_by_role("link", name="Delete all"))
+    confirm(limited)
+    page.goto("/audit?who=cfg")
+    assert "DeleteKeys deleted=1 first='cfg/a'" in text_of(page)
+
+
+def test_an_end_users_token_is_refused(cluster: LocalCluster, visit: Any) -> None:
+    assert "belongs to an end user" in text_of(visit(cluster.user_token("ann")))
+
+
+def test_a_devices_logout_is_shown_with_its_time(site: Site, page: Any) -> None:
+    user = site.user("revoked")
+    revoke_time = site.client.sessions.revoke(user, "phone").revoke_time
+    page.goto(f"/user?user={user}")
+    assert f"Logged out at {revoke_time:%Y-%m-%d %H:%M:%S}" in text_of(page)
+
+
+def test_a_draft_survives_the_end_of_its_login(site: Site, visit: Any) -> None:
+    site.token("ending", "admin")
+    ending = site.client.auth.create_token("ending")
+    page = visit(ending.token)
+    page.goto("/key?key=late")
+    page.get_by_label("Value").fill("my draft")
+    submit(page, page.get_by_role("button", name="Save"))
+    site.client.auth.delete_token(ending.token_id)
+    confirm(page)
+    assert "Your login has ended. The action was not applied." in text_of(page)
+    assert page.get_by_label("Your draft").input_value() == "my draft"
+    log_in(page, site.token("ending", "admin"))
+    assert site.client.kv.get(b"late").kv is None
+    confirm(page)
+    assert site.client.kv.get(b"late").kv.value == b"my draft"
+
+
+def test_stale_data_is_marked(cluster: LocalCluster, console: Front, page: Any) -> None:
+    page.goto("/")
+    indicator = page.locator("#live")
+    indicator.get_by_text("live").wait_for()
+    page.locator("#nodes h2").select_text()
+    indicator.get_by_text("text is selected").wait_for()
+    page.evaluate("getSelection().removeAllRanges()")
+    indicator.get_by_text("live").wait_for()
+    console.process.send_signal(signal.SIGSTOP)
+    try:
+        indicator.get_by_text("stale since").wait_for()
+    finally:
+        console.process.send_signal(signal.SIGCONT)
+    indicator.get_by_text("live").wait_for()
+
+
+def test_the_overview_is_not_green_before_the_nodes_raise_an_alarm(cluster: LocalCluster, page: Any) -> None:
+    victim = cluster.leader()
+    cluster.kill(victim)
+    try:
+        page.goto("/")
+        assert "no alarms" not in text_of(page)
+        assert f"node {victim}" not in page.locator("#tiles").inner_text()
+    finally:
+        cluster.start(victim)
+        until(lambda: "no alarms" in page.request.get("/").text(), "the node is back")
+
+
+def test_every_action_has_a_case() -> None:
+    assert CASES.keys() == ACTIONS.keys()
+
+
+def open_preview(context: Any, case: Case, url: str) -> Any:
+    page = context.new_page()
+    page.goto(url)
+    for label, value in case.typed.items():
+        page.get_by_label(label).fill(value)
+    if case.typed:
+        submit(page, page.locator("main button").last)
+    assert page.locator("input[name=confirmation]").count() == 1, text_of(page)
+    return page
+
+
+@pytest.fixture(scope="module")
+def after_outage(site: Site, new_context: Callable[..., Any], login: Any) -> dict[str, tuple[str, list[str]]]:
+    """Confirms every action during one outage. Returns the text and the field values of each page after a
+    reload, once the cluster is back."""
+    with new_context(storage_state=login) as context, site.cleanup:
+        tabs = {name: open_preview(context, case, case.prepare(site)) for name, case in CASES.items()}
+        before = site.console_writes()
+        with site.without_quorum():
+            for tab in tabs.values():  # all wait for the console's timeout together
+                if (typed := tab.locator("input[name=typed]")).count():
+                    typed.fill(tab.locator("label code").inner_text())
+                tab.locator("main button").last.click(no_wait_after=True)
+            for tab in tabs.values():
+                tab.get_by_role("button", name="Preview again").wait_for()
+        for tab in tabs.values():
+            tab.reload()
+        assert site.console_writes() == before
+        values = "fields => fields.map((each) => each.value)"
+        return {
+            name: (text_of(tab), tab.locator("main :is(input, textarea)").evaluate_all(values))
+            for name, tab in tabs.items()
+        }
+
+
+@pytest.mark.parametrize("name", CASES)
+def test_an_action_is_applied_once(name: str, site: Site, after_outage: Any, page: Any) -> None:
+    case, (text, values) = CASES[name], after_outage[name]
+    assert "lost its quorum" in text
+    assert "The action was not applied." in text
+    assert set(case.typed.values()) <= set(values)
+
+    with site.cleanup:
+        url = case.prepare(site)
+        first, independent = (open_preview(page.context, case, url) for _ in range(2))
+        page.goto(first.url)
+        before = site.console_writes()
+        confirm(first)
+        assert case.outcome in text_of(first)
+        applied = site.console_writes()
+        assert applied > before
+        if case.can_refill:
+            case.prepare(site)
+        first.reload()
+        assert case.outcome in text_of(first)
+        first.go_back()
+        assert case.outcome in text_of(first)
+        confirm(page)
+        confirm(independent)
+        assert "was not applied" in text_of(independent)
+        assert site.console_writes() == applied
+
+
+NGINX = """daemon off; master_process off; pid nginx.pid; events {{}}
+http {{
+    access_log off;
+    client_body_temp_path body; proxy_temp_path proxy;
+    fastcgi_temp_path fastcgi; uwsgi_temp_path uwsgi; scgi_temp_path scgi;
+    server {{
+        listen 127.0.0.1:{port} ssl;
+        ssl_certificate "{own}/server.pem";
+        ssl_certificate_key "{own}/server-key.pem";
+        location / {{
+            proxy_pass http://{console};
+            proxy_http_version 1.1;
+            proxy_set_header Host $http_host;
+            proxy_set_header X-Forwarded-Proto $scheme;
+        }}
+    }}
+}}"""
+
+
+@pytest.mark.needs("nginx")
+@pytest.mark.parametrize("is_proxied", [False, True], ids=["own certificate", "proxy"])
+def test_the_console_works_over_https(
+    site: Site, token: str, new_context: Callable[..., Any], tmp_path: Path, is_proxied: bool
+) -> None:
+    authorities = Authorities.create(tmp_path / "certificates", "local")
+    own = authorities.certify_node(1, ["127.0.0.1", "localhost"])
+    tls = ssl.create_default_context(cafile=authorities.certify_caller("browser").ca_file)
+    start = partial(front, site.cluster.endpoints, *tls_flags(site.cluster.tls), command="console")
+    with ExitStack() as stack:
+        if is_proxied:
+            console, (port,) = stack.enter_context(start("--insecure")), free_ports(1)
+            (tmp_path / "nginx.conf").write_text(NGINX.format(port=port, own=own, console=console.address))
+            nginx = subprocess.Popen(["nginx", "-p", tmp_path, "-c", "nginx.conf", "-e", "stderr"])
+            stack.enter_context(nginx)
+            stack.callback(nginx.terminate)
+            until(Front(port, nginx, tls).is_there, "nginx serves")
+        else:
+            flags = f"--tls-cert-file={own}/server.pem", f"--tls-key-file={own}/server-key.pem"
+            port = stack.enter_context(start(*flags, tls=tls)).port
+        origin = f"https://localhost:{port}"
+        page = stack.enter_context(new_context(base_url=origin, ignore_https_errors=True)).new_page()
+        site.client.kv.put(b"secured", b"")
+        page.goto("/do/delete_key?key=secured")
+        log_in(page, token)
+        confirm(page)
+        assert page.url.startswith(origin)
+        assert site.client.kv.get(b"secured").kv is None
+        assert [(each["name"], each["secure"]) for each in page.context.cookies()] == [
+            ("__Host-kvraft", True)
+        ]
+        submit(page, page.get_by_role("button", name="Log out"))
+        page.go_back()
+        page.get_by_label("Token").wait_for()

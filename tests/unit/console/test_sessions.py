@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from types import SimpleNamespace
 
 import pytest
 
@@ -18,8 +19,8 @@ class AnyClient:
     def __init__(self, *_: object, **__: object) -> None:
         self.auth = self
 
-    async def who_am_i(self) -> None:
-        """It does not matter who."""
+    async def who_am_i(self) -> SimpleNamespace:
+        return SimpleNamespace(user_id="")
 
     async def close(self) -> None:
         AnyClient.closed += 1

@@ -9,7 +9,17 @@ import pytest
 from hypothesis import example, given
 from hypothesis import strategies as st
 
-from kvraft.console.values import FORMS, difference, editable_forms, printable
+from kvraft.console.values import (
+    FORMS,
+    difference,
+    editable_forms,
+    literal,
+    printable,
+    read_id,
+    read_key,
+    read_value,
+    value_difference,
+)
 
 TEXTS = st.text(st.characters(codec="utf-8")).map(str.encode)
 OBJECTS = st.recursive(
@@ -62,4 +72,36 @@ def test_diff_is_by_line_and_limited_in_size() -> None:
 
 
 def test_invisible_characters_are_escaped() -> None:
-    assert printable("a\n\u202eb".encode() + b"\xff") == "a\\n\\u202eb\\xff"
+    assert printable("a\n\u202eb".encode() + b"\xff") == "a\\x0a\\u202eb\\xff"
+
+
+ESCAPE_LIKE = st.text("\\xuU0ac25 \xa0\n")
+
+
+@given(st.binary() | TEXTS | ESCAPE_LIKE.map(str.encode))
+@example(b"\xa0\xc2\xa0")
+def test_a_key_can_be_typed_as_it_is_shown(key: bytes) -> None:
+    assert read_key(printable(key)) == key
+    assert read_key(literal(key).decode(errors="surrogateescape")) == key
+
+
+@given(st.text(st.characters(codec="utf-8")) | ESCAPE_LIKE)
+@example("bob\\x20")
+def test_an_id_can_be_typed_as_it_is_shown(name: str) -> None:
+    assert read_id(printable(name)) == name
+    assert read_id(literal(name).decode()) == name
+
+
+@pytest.mark.parametrize("text", ["NaN", '{"a": Infinity}', "[-Infinity]"])
+def test_json_has_no_constants_of_javascript(text: str) -> None:
+    with pytest.raises(ValueError, match="not valid JSON"):
+        read_value("JSON", text)
+
+
+@given(TEXTS, TEXTS, st.sampled_from(list(FORMS)))
+@example(b"a", b"a\n", "text")
+@example(b"", b"\n", "text")
+@example(b'{"a":1}\n', b'{"a":1}', "JSON")
+@example("a\u2028b".encode(), b"a\nb", "text")
+def test_every_change_shows_a_difference(old: bytes, new: bytes, form: str) -> None:
+    assert bool(value_difference(old, new, form)) == (old != new)
