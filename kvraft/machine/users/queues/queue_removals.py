@@ -59,9 +59,10 @@ class Removal:
         """Removes the matching messages in these ranges of a queue, in steps. `rows`: the only candidates in
         a single range, in any order."""
         space, queue, is_changed = self._space, OpenQueue(self._space, self._user_id, device_id), False
-        deferred = len(self._row.ranges)
         for start, end in ranges:
-            if len(self._row.ranges) > deferred:  # a remaining message can move here, even if it is empty
+            # A scan reads ahead, so none begins without a budget. Even an empty range is kept, because a
+            # remaining message can move there.
+            if space.is_spent:
                 self._row.ranges.add(device_id=device_id, start=start, end=end)
                 continue
             for row_key, row in queues.rows_in_steps(space.state, start, end) if rows is None else rows:
