@@ -97,6 +97,10 @@ TITLE_BYTES_MAX = 256
 """Maximum size of a group's title."""
 MEMBERS_MAX = 1_000
 """Maximum members per group."""
+CHANNEL_MEMBERS_MAX = 100_000
+"""Maximum members per channel."""
+BROADCASTS_MAX = 100
+"""Maximum posts, edits and deletions of one channel that have not reached all its members."""
 GROUPS_MAX = 1_000
 """Maximum groups per user."""
 PREKEYS_MAX = 100

@@ -373,7 +373,17 @@ class Reason(ReasonRow):
         "ALREADY_EXISTS", "a group with this ID already exists", "choose another ID", number=41
     )
     GROUP_FULL = _row(
-        "RESOURCE_EXHAUSTED", f"the group would have more than {limits.MEMBERS_MAX:,} members", number=42
+        "RESOURCE_EXHAUSTED",
+        f"a group can have {limits.MEMBERS_MAX:,} members, and a channel {limits.CHANNEL_MEMBERS_MAX:,}",
+        number=42,
+    )
+    CHANNEL_UNSUPPORTED = _row("FAILED_PRECONDITION", "a channel does not support this", number=200)
+    CHANNEL_BUSY = _row(
+        "RESOURCE_EXHAUSTED",
+        f"the channel is still delivering {limits.BROADCASTS_MAX} posts, or its own deletion",
+        "retry",
+        number=201,
+        retry_after_ms=1_000,
     )
     NOT_ADMIN = _row("PERMISSION_DENIED", "the actor's role in the group does not allow it", number=43)
     NOT_MEMBER = _row("PERMISSION_DENIED", "the actor or sender is not a member of the group", number=44)

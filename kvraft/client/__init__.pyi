@@ -266,6 +266,7 @@ from kvraft.client.users.group_results import GroupMember as GroupMember
 from kvraft.client.users.group_results import GroupResult as GroupResult
 from kvraft.client.users.group_results import GroupRole as GroupRole
 from kvraft.client.users.group_results import MemberPage as MemberPage
+from kvraft.client.users.group_results import PendingPost as PendingPost
 from kvraft.client.users.group_results import RemoveMembersResult as RemoveMembersResult
 from kvraft.client.users.group_results import SetRoleResult as SetRoleResult
 from kvraft.client.users.group_results import UserGroup as UserGroup
@@ -482,6 +483,7 @@ __all__ = [
     "OutcomeUnknown",
     "OutgoingMessage",
     "OwnerSize",
+    "PendingPost",
     "PermissionDenied",
     "Prekey",
     "PrekeyBundle",

@@ -130,6 +130,7 @@ NAMES = {
         "GroupResult",
         "GroupRole",
         "MemberPage",
+        "PendingPost",
         "RemoveMembersResult",
         "SetRoleResult",
         "UserGroup",

@@ -217,3 +217,5 @@ AUDITED_DELETIONS = 9
 """The audit log records an administrator's deletion of data, and the end of a session or lease."""
 BOUNDED_PURGES = 9
 """A purge can spare the messages that arrived after its caller read the queue."""
+CHANNELS = 9
+"""A group can be a channel."""

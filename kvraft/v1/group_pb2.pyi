@@ -26,7 +26,7 @@ GROUP_ROLE_ADMIN: GroupRole
 GROUP_ROLE_OWNER: GroupRole
 
 class Group(_message.Message):
-    __slots__ = ("group_id", "title", "data", "member_count", "create_time", "etag", "mod_revision", "membership_events", "history_retention", "admins_only", "disappear_after")
+    __slots__ = ("group_id", "title", "data", "member_count", "create_time", "etag", "mod_revision", "membership_events", "history_retention", "admins_only", "disappear_after", "broadcast", "open")
     GROUP_ID_FIELD_NUMBER: _ClassVar[int]
     TITLE_FIELD_NUMBER: _ClassVar[int]
     DATA_FIELD_NUMBER: _ClassVar[int]
@@ -38,6 +38,8 @@ class Group(_message.Message):
     HISTORY_RETENTION_FIELD_NUMBER: _ClassVar[int]
     ADMINS_ONLY_FIELD_NUMBER: _ClassVar[int]
     DISAPPEAR_AFTER_FIELD_NUMBER: _ClassVar[int]
+    BROADCAST_FIELD_NUMBER: _ClassVar[int]
+    OPEN_FIELD_NUMBER: _ClassVar[int]
     group_id: str
     title: str
     data: bytes
@@ -49,7 +51,9 @@ class Group(_message.Message):
     history_retention: _common_pb2.Retention
     admins_only: bool
     disappear_after: _duration_pb2.Duration
-    def __init__(self, group_id: _Optional[str] = ..., title: _Optional[str] = ..., data: _Optional[bytes] = ..., member_count: _Optional[int] = ..., create_time: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ..., etag: _Optional[str] = ..., mod_revision: _Optional[int] = ..., membership_events: _Optional[bool] = ..., history_retention: _Optional[_Union[_common_pb2.Retention, _Mapping]] = ..., admins_only: _Optional[bool] = ..., disappear_after: _Optional[_Union[datetime.timedelta, _duration_pb2.Duration, _Mapping]] = ...) -> None: ...
+    broadcast: bool
+    open: bool
+    def __init__(self, group_id: _Optional[str] = ..., title: _Optional[str] = ..., data: _Optional[bytes] = ..., member_count: _Optional[int] = ..., create_time: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ..., etag: _Optional[str] = ..., mod_revision: _Optional[int] = ..., membership_events: _Optional[bool] = ..., history_retention: _Optional[_Union[_common_pb2.Retention, _Mapping]] = ..., admins_only: _Optional[bool] = ..., disappear_after: _Optional[_Union[datetime.timedelta, _duration_pb2.Duration, _Mapping]] = ..., broadcast: _Optional[bool] = ..., open: _Optional[bool] = ...) -> None: ...
 
 class GroupMember(_message.Message):
     __slots__ = ("user_id", "role", "join_revision")
@@ -92,12 +96,22 @@ class GetGroupRequest(_message.Message):
     def __init__(self, group_id: _Optional[str] = ..., consistency: _Optional[_Union[_common_pb2.Consistency, str]] = ..., min_revision: _Optional[int] = ...) -> None: ...
 
 class GetGroupResponse(_message.Message):
-    __slots__ = ("header", "group")
+    __slots__ = ("header", "group", "pending_posts")
     HEADER_FIELD_NUMBER: _ClassVar[int]
     GROUP_FIELD_NUMBER: _ClassVar[int]
+    PENDING_POSTS_FIELD_NUMBER: _ClassVar[int]
     header: _common_pb2.ResponseHeader
     group: Group
-    def __init__(self, header: _Optional[_Union[_common_pb2.ResponseHeader, _Mapping]] = ..., group: _Optional[_Union[Group, _Mapping]] = ...) -> None: ...
+    pending_posts: _containers.RepeatedCompositeFieldContainer[PendingPost]
+    def __init__(self, header: _Optional[_Union[_common_pb2.ResponseHeader, _Mapping]] = ..., group: _Optional[_Union[Group, _Mapping]] = ..., pending_posts: _Optional[_Iterable[_Union[PendingPost, _Mapping]]] = ...) -> None: ...
+
+class PendingPost(_message.Message):
+    __slots__ = ("revision", "reached_members")
+    REVISION_FIELD_NUMBER: _ClassVar[int]
+    REACHED_MEMBERS_FIELD_NUMBER: _ClassVar[int]
+    revision: int
+    reached_members: int
+    def __init__(self, revision: _Optional[int] = ..., reached_members: _Optional[int] = ...) -> None: ...
 
 class UpdateGroupRequest(_message.Message):
     __slots__ = ("group", "update_mask", "etag", "actor_id", "request_id")

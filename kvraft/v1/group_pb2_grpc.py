@@ -113,7 +113,8 @@ class GroupServiceServicer:
     def AddGroupMembers(self, request, context):
         """Adds members atomically in one revision. Requires a group admin or owner. Existing members keep
         their roles. Fails if a user is unknown or would be in more than 1,000 groups. Exceeding 1,000
-        members returns RESOURCE_EXHAUSTED with reason GROUP_FULL.
+        members, or 100,000 in a channel, returns RESOURCE_EXHAUSTED with reason GROUP_FULL. Any user can
+        join an `open` channel, as the actor and the only one of `user_ids`.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -153,7 +154,7 @@ class GroupServiceServicer:
 
     def ListGroupMembers(self, request, context):
         """Lists members by user ID. Pages are not a snapshot, but a user who remains a member throughout
-        appears exactly once.
+        appears exactly once. In a channel, an end user must be an admin or owner.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')

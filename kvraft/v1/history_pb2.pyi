@@ -465,7 +465,7 @@ class ConversationChange(_message.Message):
     def __init__(self, peer_id: _Optional[str] = ..., group_id: _Optional[str] = ..., conversation: _Optional[_Union[Conversation, _Mapping]] = ..., settings: _Optional[_Union[_message_pb2.ConversationSettings, _Mapping]] = ..., group: _Optional[_Union[GroupSummary, _Mapping]] = ..., reset_timeline: _Optional[bool] = ..., removed_through_revision: _Optional[int] = ..., entries: _Optional[_Iterable[_Union[HistoryEntry, _Mapping]]] = ..., updated_entries: _Optional[_Iterable[_Union[HistoryEntry, _Mapping]]] = ..., read_markers: _Optional[_Iterable[_Union[ReadMarker, _Mapping]]] = ..., unchanged_through_revision: _Optional[int] = ...) -> None: ...
 
 class GroupSummary(_message.Message):
-    __slots__ = ("title", "data", "member_count", "mod_revision", "admins_only", "disappear_after", "role")
+    __slots__ = ("title", "data", "member_count", "mod_revision", "admins_only", "disappear_after", "role", "broadcast", "open")
     TITLE_FIELD_NUMBER: _ClassVar[int]
     DATA_FIELD_NUMBER: _ClassVar[int]
     MEMBER_COUNT_FIELD_NUMBER: _ClassVar[int]
@@ -473,6 +473,8 @@ class GroupSummary(_message.Message):
     ADMINS_ONLY_FIELD_NUMBER: _ClassVar[int]
     DISAPPEAR_AFTER_FIELD_NUMBER: _ClassVar[int]
     ROLE_FIELD_NUMBER: _ClassVar[int]
+    BROADCAST_FIELD_NUMBER: _ClassVar[int]
+    OPEN_FIELD_NUMBER: _ClassVar[int]
     title: str
     data: bytes
     member_count: int
@@ -480,4 +482,6 @@ class GroupSummary(_message.Message):
     admins_only: bool
     disappear_after: _duration_pb2.Duration
     role: str
-    def __init__(self, title: _Optional[str] = ..., data: _Optional[bytes] = ..., member_count: _Optional[int] = ..., mod_revision: _Optional[int] = ..., admins_only: _Optional[bool] = ..., disappear_after: _Optional[_Union[datetime.timedelta, _duration_pb2.Duration, _Mapping]] = ..., role: _Optional[str] = ...) -> None: ...
+    broadcast: bool
+    open: bool
+    def __init__(self, title: _Optional[str] = ..., data: _Optional[bytes] = ..., member_count: _Optional[int] = ..., mod_revision: _Optional[int] = ..., admins_only: _Optional[bool] = ..., disappear_after: _Optional[_Union[datetime.timedelta, _duration_pb2.Duration, _Mapping]] = ..., role: _Optional[str] = ..., broadcast: _Optional[bool] = ..., open: _Optional[bool] = ...) -> None: ...

@@ -58,6 +58,8 @@ def test_every_mutant_patch_still_applies() -> None:
         *cell_mutants.MUTANTS,
         *cell_mutants.RESTORE_MUTANTS,
         *cell_mutants.OWNED_KEY_MUTANTS,
+        *cell_mutants.CHANNEL_MUTANTS,
+        *cell_mutants.RESTORED_CHANNEL_MUTANTS,
         *cell_mutants.FINGERPRINT_MUTANTS.values(),
         *differential_mutants.MUTANTS,
         *(each for _, each in synchronization_mutants.MUTANTS),

@@ -172,6 +172,7 @@ MODULES: dict[str, list[Entry]] = {
         ),
         Result(
             "GroupSummary",
+            defaults_from="broadcast",
             optional="disappear_after",
             computed={
                 "role": Computed(
@@ -298,7 +299,13 @@ MODULES: dict[str, list[Entry]] = {
         Result("Group", optional="disappear_after", defaults_from="membership_events"),
         Result("GroupMember"),
         Result("UserGroup", "ListUserGroupsResponse.UserGroup", defaults_from="unavailable"),
-        Result("GroupResult", "GetGroupResponse", docs={"group": "The current state of the group."}),
+        Result("PendingPost"),
+        Result(
+            "GroupResult",
+            "GetGroupResponse",
+            defaults_from="pending_posts",
+            docs={"group": "The current state of the group."},
+        ),
         Result("DeleteGroupResult"),
         Result("AddMembersResult", "AddGroupMembersResponse"),
         Result("RemoveMembersResult", "RemoveGroupMembersResponse"),

@@ -41,6 +41,9 @@ _ADMINS_ONLY = click.option(
     default=None,
     help="Let only admins and owners send and edit messages (new groups: off).",
 )
+_OPEN = click.option(
+    "--open/--no-open", "is_open", default=None, help="Let any user join the channel (new channels: off)."
+)
 _DISAPPEAR = click.option(
     "--disappear-after",
     "lifetime_s",
@@ -76,6 +79,12 @@ def group() -> None:
 @click.option(
     "--data", type=BYTES, default="", metavar="DATA", help="Opaque application data to store with the group."
 )
+@click.option(
+    "--broadcast",
+    is_flag=True,
+    help="Create a channel: only admins send, and up to 100,000 members cannot see each other.",
+)
+@_OPEN
 @_EVENTS
 @_ADMINS_ONLY
 @_DISAPPEAR
@@ -89,6 +98,8 @@ def create(
     member_ids: tuple[str, ...],
     title: str,
     data: str,
+    broadcast: bool,
+    is_open: bool | None,
     membership_events: bool | None,
     admins_only: bool | None,
     lifetime_s: float | None,
@@ -114,6 +125,8 @@ def create(
             history_retention=None if retention is None else retention.applied_to(Retention),
             admins_only=bool(admins_only),
             disappear_after_s=lifetime_s or None,
+            broadcast=broadcast,
+            open=bool(is_open),
         )
     show(settings, created, f"{created.group.member_count} members")
 
@@ -123,6 +136,7 @@ def create(
 @click.option("--title", metavar="TEXT", help="Display title of the group.")
 @click.option("--data", type=BYTES, metavar="DATA", help="Opaque application data to store with the group.")
 @click.option("--etag", default="", metavar="ETAG", help="Update only if the group has this etag.")
+@_OPEN
 @_EVENTS
 @_ADMINS_ONLY
 @_DISAPPEAR
@@ -136,6 +150,7 @@ def set_(
     title: str | None,
     data: str | None,
     etag: str,
+    is_open: bool | None,
     membership_events: bool | None,
     admins_only: bool | None,
     lifetime_s: float | None,
@@ -153,7 +168,8 @@ def set_(
     """
     from kvraft.client import KEEP
 
-    if all(each is None for each in (title, data, membership_events, admins_only, lifetime_s, retention)):
+    given = title, data, is_open, membership_events, admins_only, lifetime_s, retention
+    if all(each is None for each in given):
         raise click.UsageError("nothing to update; specify --title, --data or a setting")
     with connect(settings) as client:
         limits = retention and retention.applied_to(
@@ -167,6 +183,7 @@ def set_(
             history_retention=limits or KEEP,
             admins_only=KEEP if admins_only is None else admins_only,
             disappear_after_s=KEEP if lifetime_s is None else lifetime_s or None,
+            open=KEEP if is_open is None else is_open,
             etag=etag,
             actor_id=actor_id,
         )
@@ -180,21 +197,40 @@ def set_(
 def show_(settings: Settings, *, group_id: str, consistency: Consistency) -> None:
     """Show a group and its members, ordered by ID.
 
-    Exits with code 1 if the group does not exist.
+    For a channel, also shows the posts that are being delivered; its subscribers see only the number of
+    members. Exits with code 1 if the group does not exist.
 
     \b
     kvctl group show family
     """
+    from kvraft.client import PermissionDenied
+
     with connect(settings) as client:
         found = client.groups.get(group_id, consistency=consistency)
-        members = list(client.groups.all_members(group_id, consistency=consistency))
+        try:
+            members = list(client.groups.all_members(group_id, consistency=consistency))
+        except PermissionDenied as error:
+            if error.reason != "NOT_ADMIN":
+                raise
+            members = []
+    count, is_open = found.group.member_count, found.group.open
     limits, lifetime_s = found.group.history_retention, found.group.disappear_after_s
     show(
         settings,
-        {"header": found.header, "group": found.group, "members": members},
+        {
+            "header": found.header,
+            "group": found.group,
+            "pending_posts": found.pending_posts,
+            "members": members,
+        },
         f"title    {to_cell(found.group.title)}",
         f"data     {to_cell(found.group.data, hexadecimal=settings.hex)}",
         f"created  {found.group.create_time.isoformat()}",
+        *([f"channel  {'open' if is_open else 'closed'}, {count} members"] if found.group.broadcast else []),
+        *(
+            f"pending  revision {each.revision}, reached {each.reached_members}"
+            for each in found.pending_posts
+        ),
         *(["events   on"] if found.group.membership_events else []),
         *(["senders  admins only"] if found.group.admins_only else []),
         *([f"messages disappear after {duration_text(lifetime_s)}"] if lifetime_s else []),
@@ -212,7 +248,8 @@ def show_(settings: Settings, *, group_id: str, consistency: Consistency) -> Non
 def add(settings: Settings, *, group_id: str, user_ids: tuple[str, ...], actor_id: str) -> None:
     """Add members to a group atomically.
 
-    With --as, the actor must be an admin or owner; otherwise the exit code is 9.
+    With --as, the actor must be an admin or owner, or add only themselves to an open channel; otherwise the
+    exit code is 9.
 
     \b
     kvctl group add family eve

@@ -200,8 +200,14 @@ const GroupNotFound Reason = "GROUP_NOT_FOUND"
 // GroupExists: a group with this ID already exists.
 const GroupExists Reason = "GROUP_EXISTS"
 
-// GroupFull: the group would have more than 1,000 members.
+// GroupFull: a group can have 1,000 members, and a channel 100,000.
 const GroupFull Reason = "GROUP_FULL"
+
+// ChannelUnsupported: a channel does not support this.
+const ChannelUnsupported Reason = "CHANNEL_UNSUPPORTED"
+
+// ChannelBusy: the channel is still delivering 100 posts, or its own deletion.
+const ChannelBusy Reason = "CHANNEL_BUSY"
 
 // NotAdmin: the actor's role in the group does not allow it.
 const NotAdmin Reason = "NOT_ADMIN"

@@ -192,6 +192,10 @@ class GroupSummary:
     """How long new messages exist. None if they do not disappear."""
     role: GroupRole
     """The user's role."""
+    broadcast: bool = False
+    """Whether it is a channel. Joins and departures do not report a channel as changed."""
+    open: bool = False
+    """Whether any user can join this channel."""
 
     @classmethod
     def of(cls, group: history_pb2.GroupSummary) -> GroupSummary:
@@ -203,6 +207,8 @@ class GroupSummary:
             group.admins_only,
             group.disappear_after.ToMilliseconds() / 1000 or None,
             GroupRole.__members__.get(group.role.removeprefix("GROUP_ROLE_"), GroupRole.MEMBER),
+            group.broadcast,
+            group.open,
         )
 
 

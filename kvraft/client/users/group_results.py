@@ -68,6 +68,11 @@ class Group:
     NOT_ADMIN. This includes ephemeral messages, but not silent ones or reactions."""
     disappear_after_s: float | None = None
     """How long new messages exist, 1 s to 366 days. None if they do not disappear."""
+    broadcast: bool = False
+    """Whether it is a channel: up to 100,000 members, who cannot see or reach each other and read the earlier
+    posts. It is set at creation, implies `admins_only`, and excludes `membership_events`."""
+    open: bool = False
+    """Whether any user can join this channel."""
 
     @classmethod
     def of(cls, message: group_pb2.Group) -> Group:
@@ -83,6 +88,8 @@ class Group:
             Retention.of(message.history_retention),
             message.admins_only,
             message.disappear_after.ToMilliseconds() / 1000 or None,
+            message.broadcast,
+            message.open,
         )
 
 
@@ -121,16 +128,37 @@ class UserGroup:
 
 
 @dataclass(frozen=True, slots=True)
+class PendingPost:
+    """A post, edit or deletion that has not reached all members of its channel."""
+
+    revision: int
+    """Revision at which it was accepted."""
+    reached_members: int
+    """Number of members for whom it has been queued, or passed to the outbox for their cell."""
+
+    @classmethod
+    def of(cls, message: group_pb2.PendingPost) -> PendingPost:
+        return cls(message.revision, message.reached_members)
+
+
+@dataclass(frozen=True, slots=True)
 class GroupResult:
     """The result of `Groups.create`, `Groups.get` and `Groups.update`."""
 
     header: Header
     group: Group
     """The current state of the group."""
+    pending_posts: tuple[PendingPost, ...] = ()
+    """The posts, edits and deletions that a channel is still delivering, oldest first. An end user must be an
+    admin or owner to get them."""
 
     @classmethod
     def of(cls, message: group_pb2.GetGroupResponse, header: Header | None = None) -> GroupResult:
-        return cls(header or Header.of(message.header), Group.of(message.group))
+        return cls(
+            header or Header.of(message.header),
+            Group.of(message.group),
+            tuple(map(PendingPost.of, message.pending_posts)),
+        )
 
 
 @dataclass(frozen=True, slots=True)

@@ -9,7 +9,7 @@ from kvraft.client.arguments import checked
 from kvraft.client.consistency import LINEARIZABLE, Consistency, consistency_fields
 from kvraft.client.listing import Listing, whole_list
 from kvraft.client.users.commands import write
-from kvraft.client.users.group_results import (  # noqa: F401 - for old pickles
+from kvraft.client.users.group_results import (
     GROUP_ROLE_NUMBERS,
     AddMembersResult,
     DeleteGroupResult,
@@ -64,12 +64,14 @@ class Groups:
         history_retention: Retention | None = None,
         admins_only: bool = False,
         disappear_after_s: float | None = None,
+        broadcast: bool = False,
+        open: bool = False,
     ) -> GroupResult:
         """Creates a group (ID: 1 to 64 bytes) with an owner and at most 999 other members, who must all have
         registered devices. `Group` describes the other arguments. Raises AlreadyExists, NotFound
         (USER_NOT_FOUND), or ResourceExhausted above 1,000 groups per user."""
         request = group_pb2.CreateGroupRequest(
-            group={"group_id": group_id, "title": title, "data": data},
+            group={"group_id": group_id, "title": title, "data": data, "broadcast": broadcast, "open": open},
             owner_id=owner_id,
             member_ids=member_ids,
         )
@@ -79,7 +81,7 @@ class Groups:
         if history_retention is not None:
             request.group.history_retention.CopyFrom(history_retention.to_message())
         header, response = await write(self._pipeline, "create_group", request)
-        return GroupResult.of(response, header)
+        return GroupResult(header, Group.of(response.group))
 
     async def get(self, group_id: str, *, consistency: Consistency = LINEARIZABLE) -> GroupResult:
         """Reads a group, without its members."""
@@ -97,6 +99,7 @@ class Groups:
         history_retention: Retention | Keep = KEEP,
         admins_only: bool | Keep = KEEP,
         disappear_after_s: float | Keep | None = KEEP,
+        open: bool | Keep = KEEP,
         etag: str = "",
         actor_id: str = "",
     ) -> GroupResult:
@@ -121,10 +124,13 @@ class Groups:
         if disappear_after_s is not KEEP:
             set_lifetime(request.group.disappear_after, disappear_after_s)
             request.update_mask.paths.append("disappear_after")
+        if open is not KEEP:
+            request.group.open = open
+            request.update_mask.paths.append("open")
         if not request.update_mask.paths:
             raise ValueError(f"the update of group {group_id!r} sets no fields")
         header, response = await write(self._pipeline, "update_group", request)
-        return GroupResult.of(response, header)
+        return GroupResult(header, Group.of(response.group))
 
     async def delete(self, group_id: str, *, etag: str = "", actor_id: str = "") -> DeleteGroupResult:
         """Deletes a group if it exists, keeping messages that are already queued. Requires the owner role.
@@ -135,8 +141,8 @@ class Groups:
 
     async def add(self, group_id: str, user_ids: Sequence[str], *, actor_id: str = "") -> AddMembersResult:
         """Atomically adds 1 to 1,000 distinct users. Existing members keep their roles. Requires the admin
-        role. Raises NotFound (USER_NOT_FOUND) or ResourceExhausted (TOO_MANY_GROUPS, or GROUP_FULL above
-        1,000 members)."""
+        role, unless the actor joins an open channel. Raises NotFound (USER_NOT_FOUND) or ResourceExhausted
+        (TOO_MANY_GROUPS, or GROUP_FULL above 1,000 members, 100,000 in a channel)."""
         request = group_pb2.AddGroupMembersRequest(group_id=group_id, user_ids=user_ids, actor_id=actor_id)
         header, response = await write(self._pipeline, "add_group_members", request)
         return AddMembersResult.of(response, header)

@@ -60,6 +60,11 @@ def _for_group(type_: str, user_id: str, group_id: str, added_ids: Sequence[str]
     return Action(type_, tuple(added_id for added_id in added_ids if added_id != user_id), group_id)
 
 
+def _add_members(user_id: str, request: group_pb2.AddGroupMembersRequest) -> Action:
+    type_ = "group.join" if list(request.user_ids) == [user_id] else "group.invite"
+    return _for_group(type_, user_id, request.group_id, request.user_ids)
+
+
 COVERED: Mapping[type[Message], Callable[[str, Any], Action | None]] = {
     message_pb2.SendMessageRequest: _send,
     message_pb2.EditMessageRequest: _edit,
@@ -68,9 +73,7 @@ COVERED: Mapping[type[Message], Callable[[str, Any], Action | None]] = {
     group_pb2.CreateGroupRequest: lambda user_id, request: _for_group(
         "group.create", user_id, request.group.group_id, request.member_ids
     ),
-    group_pb2.AddGroupMembersRequest: lambda user_id, request: _for_group(
-        "group.invite", user_id, request.group_id, request.user_ids
-    ),
+    group_pb2.AddGroupMembersRequest: _add_members,
     group_pb2.UpdateGroupRequest: lambda user_id, request: _for_group(
         "group.update", user_id, request.group.group_id
     ),

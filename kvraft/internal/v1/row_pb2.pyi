@@ -251,3 +251,17 @@ class PrekeySetRow(_message.Message):
     taken_key_id: int
     last_resort: _prekey_pb2.Prekey
     def __init__(self, one_time: _Optional[int] = ..., last_key_id: _Optional[int] = ..., taken_key_id: _Optional[int] = ..., last_resort: _Optional[_Union[_prekey_pb2.Prekey, _Mapping]] = ...) -> None: ...
+
+class ChannelRow(_message.Message):
+    __slots__ = ("due_ms", "count", "next_number", "position", "reached")
+    DUE_MS_FIELD_NUMBER: _ClassVar[int]
+    COUNT_FIELD_NUMBER: _ClassVar[int]
+    NEXT_NUMBER_FIELD_NUMBER: _ClassVar[int]
+    POSITION_FIELD_NUMBER: _ClassVar[int]
+    REACHED_FIELD_NUMBER: _ClassVar[int]
+    due_ms: int
+    count: int
+    next_number: int
+    position: bytes
+    reached: int
+    def __init__(self, due_ms: _Optional[int] = ..., count: _Optional[int] = ..., next_number: _Optional[int] = ..., position: _Optional[bytes] = ..., reached: _Optional[int] = ...) -> None: ...

@@ -67,7 +67,7 @@ def of_shard(state: StateReader, shard: int, level: int, *, is_repair: bool) -> 
             yield from (None if each is None else Reference(share=each) for each in grants)
         elif kind is keys.RowKind.GROUP:
             group_id = keys.owner_of_row(prefix)
-            for user_id in group_rows.member_ids(state, group_id):
+            for user_id in _names(state, keys.member_key(group_id, "")):
                 yield Reference(member={"group_id": group_id, "user_id": user_id})
             for row_key, _ in _rows(state, prefix + departures.TAG) if is_repair else ():
                 user_id = keys.last_part(row_key, prefix + departures.TAG)

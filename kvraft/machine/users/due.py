@@ -18,7 +18,7 @@ from kvraft.api.limits import SYNCHRONIZE_EVENTS_MAX
 from kvraft.machine import features, work
 from kvraft.machine.users.accounts import blocks
 from kvraft.machine.users.auth import revocations
-from kvraft.machine.users.core import erasing, keys, timers
+from kvraft.machine.users.core import channel_rows, erasing, keys, timers
 from kvraft.machine.users.core.space import UserSpace
 from kvraft.machine.users.history import entries, history_rows, log_sweep
 from kvraft.machine.users.messages import deduplication, scheduled
@@ -75,7 +75,8 @@ def exists(state: StateReader, clock_ms: int, level: int) -> bool:
 def work_ahead(space: UserSpace) -> int:
     """Returns the work to announce before `process` (`registry.Steps`)."""
     found = list(islice(due_index.until(space.state, space.clock_ms), _ESTIMATED_QUEUES_MAX + 1))
-    if len(found) > _ESTIMATED_QUEUES_MAX or erasing.next_user(space.state) is not None:
+    has_broadcasts = any(channel_rows.busy(space.state, space.clock_ms))
+    if len(found) > _ESTIMATED_QUEUES_MAX or has_broadcasts or erasing.next_user(space.state) is not None:
         return work.COMMAND_WORK_MAX
     of_queues = sum(queues.work_of(queues.find(space.state, *device)) for device in found)
     return of_queues + timers.has_due_in_background(space.state, space.clock_ms) * timers.BACKGROUND_WORK_MAX

@@ -47,6 +47,8 @@ class ApplyingReplica(Core, Protocol):
     @property
     def has_memory(self) -> bool: ...
 
+    def start_broadcasts(self) -> None: ...
+
 
 class Applying:
     """The committed entries that one replica has yet to apply."""
@@ -231,5 +233,7 @@ class Applying:
             or machine.touched.receipts
         ):
             self.on_cells_changed(machine.touched)
+        if machine.touched.cells:
+            replica.start_broadcasts()
         if machine.touched.erased:
             replica.maintenance.erasures.applied(machine.touched.erased, machine.clock_ms)

@@ -19,6 +19,7 @@ from kvraft.api import errors
 from kvraft.api.errors import RequestError
 from kvraft.api.reasons import Reason
 from kvraft.machine.machine import Machine
+from kvraft.machine.users.core import channel_rows
 from kvraft.node.deliveries.delivery import DeliveryHub
 from kvraft.node.deliveries.queue_waiters import QueueWaiters
 from kvraft.node.disk.maintenance import Maintenance, OnInstalled
@@ -447,6 +448,11 @@ class Replica:
             self._note_followers(now_ms)
         while self._inbox:
             self.raft.step(self._inbox.popleft(), now_ms)
+
+    def start_broadcasts(self) -> None:
+        """Makes the expiry check due if a channel has something to deliver."""
+        if self.leads and any(channel_rows.busy(self.state, self.machine.clock_ms)):
+            self._expiry.due_ms = 0
 
     def _run_timers(self, now_ms: int, wall_ms: int) -> None:
         """Runs those that are due. The commands of the expiry share this turn's entry."""

@@ -65,6 +65,8 @@ class Permissions(Protocol):
 class Member(Protocol):
     """The permissions of an end user."""
 
+    user_id: str
+
     def check_member(self, group_id: str) -> None:
         """Raises RequestError unless this cell serves the group and the user is a member."""
         ...

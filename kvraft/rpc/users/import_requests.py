@@ -20,6 +20,8 @@ def check_import_group(request: ImportGroupRequest) -> None:
     """Checks an ImportGroup."""
     check_group(request.group)
     check_new_id("group.group_id", request.group.group_id)
+    if request.group.broadcast or request.group.open:
+        raise invalid("group.broadcast", "must not be set, because a channel cannot be imported")
     check_not_empty("members", request.members)
     check_user_ids("members", [each.user_id for each in request.members])
     for member in request.members:

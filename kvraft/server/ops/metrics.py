@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING
 
 from kvraft.config.settings import ServerConfig
 from kvraft.machine.users.changes import backlog, subscriptions
-from kvraft.machine.users.core import timers
+from kvraft.machine.users.core import channel_rows, timers
 from kvraft.machine.users.media import media_rows
 from kvraft.machine.users.queues import push_feed
 from kvraft.metrics.table import Kind, Labelled, Metric, Value
@@ -142,6 +142,11 @@ def _push_entries(seen: NodeSample) -> Value:
 def _push_age(seen: NodeSample) -> Value:
     oldest = next(push_feed.ready(seen.node.state), None)
     return _seconds_since(seen, None if oldest is None else oldest[0])
+
+
+def _pending_posts(seen: NodeSample) -> Value:
+    state = seen.node.state
+    return sum(channel_rows.find(state, each).count for each in channel_rows.busy(state, seen.node.clock_ms))
 
 
 def _subscriptions(value_of: Callable[[backlog.Backlog, int], float]) -> Callable[[NodeSample], Labelled]:
@@ -513,6 +518,12 @@ METRICS: tuple[Metric[NodeSample], ...] = (
         "kvraft_push_oldest_ready_seconds",
         "Time for which the oldest push feed entry has waited for a worker; 0 if none is waiting.",
         _push_age,
+    ),
+    Metric(
+        GAUGE,
+        "kvraft_channel_pending_posts",
+        "Posts and other changes of this cell's channels that have not reached all members.",
+        _pending_posts,
     ),
     Metric(
         GAUGE,

@@ -178,7 +178,9 @@ class Connection:
         fields = json_format.MessageToDict(request, preserving_proto_field_name=True)
         path = re.sub(r"\{([\w.]+)\}", lambda match: quote(_take(fields, match[1]), safe=""), route.template)
         body = fields.get(route.body, fields)  # the field that the route names, or all of them
-        query = urlencode({name: "true" if value is True else value for name, value in fields.items()})
+        query = urlencode(
+            {name: "true" if value is True else value for name, value in fields.items()}, doseq=True
+        )
         path, body = (path, body) if route.body else (f"{path}?{query}", None)
         answer = self._gateway.ask(route.verb, path, body, self._headers(key))
         if answer.status != 200:

@@ -35,8 +35,8 @@ from kvraft.machine.users import erasure
 from kvraft.machine.users.accounts import gateway_leases
 from kvraft.machine.users.auth import revocations
 from kvraft.machine.users.core import calendar_time, effects, erasing, fingerprints, outbox, timers
-from kvraft.machine.users.groups import repairs
-from kvraft.machine.users.messages import reactions
+from kvraft.machine.users.groups import backfill, broadcasts, repairs
+from kvraft.machine.users.messages import permissions, reactions, read_markers
 from kvraft.machine.users.queues import bodies
 from kvraft.node.cells import courier, host, leading, mover, parts, rejoin, remote_rows, routed_write
 from kvraft.node.cells.batch_limit import BatchLimit
@@ -623,3 +623,49 @@ OUTCOME_MUTANTS = (
     ),
 )
 """These show in `outcomes`."""
+
+CHANNEL_MUTANTS = (
+    _mutant(
+        "exactly once: a step begins at the last reader of the previous one",
+        _edit(broadcasts, "_advance", "rows[-1][0][len(prefix) :]", "rows[0][0][len(prefix) :]"),
+    ),
+    _mutant(
+        "exactly once: an author is served again in their turn",
+        _edit(broadcasts._Broadcast, "is_for", "self.number < reader.next_number", "False"),
+    ),
+    _mutant(
+        "order: an author catches up with the newest post first",
+        _edit(broadcasts, "catch_up", "for each in waiting:", "for each in reversed(waiting):"),
+    ),
+    _mutant(
+        "membership: a post reaches those who joined after it",
+        _edit(broadcasts._Broadcast, "is_for", " < self.stored.revision", ""),
+    ),
+    _mutant(
+        "deletion: former members keep their copies",
+        _edit(broadcasts._Broadcast, "is_for", "or 0 < self._deleted", "or False and 0 < self._deleted"),
+    ),
+    _mutant(
+        "history: a new member lacks the earlier edits",
+        _edit(backfill, "_show", "versions.show_edits_before(space, place, given.join_revision)", "pass"),
+    ),
+    _mutant(
+        "privacy: read markers are shared",
+        _edit(read_markers, "_receive", "if channel_rows.is_channel(space.state, group_id)", "if False"),
+    ),
+    _mutant(
+        "privacy: subscribers send silent messages",
+        _edit(permissions, "refusal", " and not channel_rows.is_channel(state, group_id)", ""),
+    ),
+)
+"""Each name begins with the violation that must reveal it."""
+RESTORED_CHANNEL_MUTANTS = (
+    _mutant(
+        "a restored channel repeats its posts",
+        _edit(broadcasts._Broadcast, "send", "self._precedes_restore(space)", "False"),
+    ),
+    _mutant(
+        "a repair overtakes the pending posts",
+        _edit(repairs, "repair", "broadcasts.catch_up(space, group_id, user_id)", "()"),
+    ),
+)

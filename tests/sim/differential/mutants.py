@@ -75,7 +75,12 @@ MUTANTS = (
     ),
     _mutant("a direct block stops a key", _edit(blocks, "_covers", " or message.scope_group_id", "")),
     _mutant("a block stops a system message", _edit(blocks, "_covers", "not message.system and ", "")),
-    _mutant("a scope is not checked", _edit(sends, "send", "if message.scope_group_id and", "if False and")),
+    _mutant(
+        "a scope is not checked",
+        _edit(
+            sends, "send", "and (refusal := permissions.scope", "and False and (refusal := permissions.scope"
+        ),
+    ),
     _mutant("a deletion is not silent", _edit(edits, "delete", "_set_role(event, target.role)", "pass")),
     _mutant(
         "a reaction ignores a block",

@@ -173,6 +173,8 @@ def test_group_commands_print_json(run: Run) -> None:
         "history_retention": {"max_age_s": None, "max_messages": None},
         "admins_only": False,
         "disappear_after_s": None,
+        "broadcast": False,
+        "open": False,
     }
     assert created["group"] == group
     shown = json.loads(run("group", "show", "g", "-o", "json").stdout)

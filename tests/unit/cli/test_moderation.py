@@ -220,3 +220,16 @@ def test_history_sync_prints_changes_since_a_cursor(run: Run) -> None:
     assert (group["title"], group["member_count"], group["role"]) == ("Team", 3, "member")
     assert json.loads(run(f"history sync ann --cursor={cursor} -o json"))["reload"]
     assert "cursor is invalid" in run("history sync bob --cursor=12", code=2)
+
+
+def test_a_channel_is_created_opened_joined_and_shown(run: Run) -> None:
+    assert "needs `broadcast`" in run("group create news ann --open", 2)
+    run("group create news ann --broadcast")
+    run("group add news bob --as bob", 9)
+    run("group set news --open")
+    run("group add news bob --as bob")
+    run("msg send bob news hello --group", 9)
+    run("msg send ann news hello --group")
+    shown = run("group show news")
+    assert "channel open, 2 members" in shown
+    assert "pending revision" in shown

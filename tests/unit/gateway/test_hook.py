@@ -30,7 +30,7 @@ from kvraft.machine.plain import outgoing
 from kvraft.machine.users.messages import deduplication, device_payloads
 from kvraft.proxy.budget import Budget, Upload
 from kvraft.rpc.auth.end_users import EndUser
-from kvraft.v1 import auth_pb2, message_pb2, pipeline_pb2, user_data_pb2
+from kvraft.v1 import auth_pb2, group_pb2, message_pb2, pipeline_pb2, user_data_pb2
 from kvraft.wire.rate_limit import Pace
 from tests.support.fakes.hook_back_end import ALLOW, REFUSE, BackEnd, new_secret, running_back_end
 from tests.support.fakes.skipping_loop import SkippingLoop
@@ -92,6 +92,12 @@ def test_requests_that_show_others_nothing_need_no_decision() -> None:
         assert action_of("ann", request) is None
     assert action_of("ann", update(peer_id="bob", update_mask={"paths": ["disappear_after"]}))
     assert action_of("ann", send("bob", sender_id="bob"))
+
+
+def test_joining_a_channel_needs_its_own_decision() -> None:
+    join = group_pb2.AddGroupMembersRequest(group_id="news", user_ids=["ann"])
+    assert action_of("ann", join) == Action("group.join", (), "news")
+    assert action_of("bob", join) == Action("group.invite", ("ann",), "news")
 
 
 def test_key_message_between_members_counts_as_a_group_message() -> None:

@@ -2016,7 +2016,11 @@ type GroupSummary struct {
 	// How long new messages exist. Unset if they do not disappear.
 	DisappearAfter *durationpb.Duration `protobuf:"bytes,6,opt,name=disappear_after,json=disappearAfter,proto3" json:"disappear_after,omitempty"`
 	// The user's role, as the name of a `GroupRole` value, such as "GROUP_ROLE_ADMIN".
-	Role          string `protobuf:"bytes,7,opt,name=role,proto3" json:"role,omitempty"`
+	Role string `protobuf:"bytes,7,opt,name=role,proto3" json:"role,omitempty"`
+	// Whether it is a channel. Joins and departures do not report a channel as changed.
+	Broadcast bool `protobuf:"varint,8,opt,name=broadcast,proto3" json:"broadcast,omitempty"`
+	// Whether any user can join this channel.
+	Open          bool `protobuf:"varint,9,opt,name=open,proto3" json:"open,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2098,6 +2102,20 @@ func (x *GroupSummary) GetRole() string {
 		return x.Role
 	}
 	return ""
+}
+
+func (x *GroupSummary) GetBroadcast() bool {
+	if x != nil {
+		return x.Broadcast
+	}
+	return false
+}
+
+func (x *GroupSummary) GetOpen() bool {
+	if x != nil {
+		return x.Open
+	}
+	return false
 }
 
 // The settings of one conversation.
@@ -2353,7 +2371,7 @@ const file_kvraft_v1_history_proto_rawDesc = "" +
 	" \x03(\v2\x15.kvraft.v1.ReadMarkerR\vreadMarkers\x12A\n" +
 	"\x1aunchanged_through_revision\x18\v \x01(\x04H\x01R\x18unchangedThroughRevision\x88\x01\x01B\b\n" +
 	"\x06targetB\x1d\n" +
-	"\x1b_unchanged_through_revision\"\xf7\x01\n" +
+	"\x1b_unchanged_through_revision\"\xa9\x02\n" +
 	"\fGroupSummary\x12\x14\n" +
 	"\x05title\x18\x01 \x01(\tR\x05title\x12\x12\n" +
 	"\x04data\x18\x02 \x01(\fR\x04data\x12!\n" +
@@ -2362,7 +2380,9 @@ const file_kvraft_v1_history_proto_rawDesc = "" +
 	"\vadmins_only\x18\x05 \x01(\bR\n" +
 	"adminsOnly\x12B\n" +
 	"\x0fdisappear_after\x18\x06 \x01(\v2\x19.google.protobuf.DurationR\x0edisappearAfter\x12\x12\n" +
-	"\x04role\x18\a \x01(\tR\x04role*t\n" +
+	"\x04role\x18\a \x01(\tR\x04role\x12\x1c\n" +
+	"\tbroadcast\x18\b \x01(\bR\tbroadcast\x12\x12\n" +
+	"\x04open\x18\t \x01(\bR\x04open*t\n" +
 	"\x10HistoryDirection\x12!\n" +
 	"\x1dHISTORY_DIRECTION_UNSPECIFIED\x10\x00\x12\x1e\n" +
 	"\x1aHISTORY_DIRECTION_BACKWARD\x10\x01\x12\x1d\n" +

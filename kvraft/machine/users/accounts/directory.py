@@ -121,7 +121,11 @@ def _receive(space: UserSpace, group_ids: Sequence[str], effect: Effect) -> Iter
     user_id = effect.body.user_id
     for group_id in group_ids:
         group = group_rows.find(space.state, group_id)
-        if group is not None and group_rows.member(space.state, group_id, user_id) is not None:
+        if (
+            group is not None
+            and not group.broadcast
+            and group_rows.member(space.state, group_id, user_id) is not None
+        ):
             renew(space, group_id)
             if group.member_count <= effect.body.members_max:
                 member_ids = group_rows.member_ids(space.state, group_id)

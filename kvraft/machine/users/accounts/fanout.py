@@ -241,7 +241,7 @@ def _receive(space: UserSpace, user_ids: Sequence[str], effect: Effect) -> Itera
     result of `open_for`."""
     order = effect.body
     if len(user_ids) > 1 or effect.prepared is not None or order.log_number:
-        return _receive_in_steps(space, user_ids, effect)
+        return receive_in_steps(space, user_ids, effect)
     readers, devices = _resolve_targets(space, user_ids, effect)
     _enqueue_at_once(space, devices, effect)
     if effect.message.group_id:
@@ -285,7 +285,7 @@ def _enqueue_at_once(space: UserSpace, devices: list[Device], effect: Effect) ->
             open_queue.enqueue(entry, [queue], order.due_ms)
 
 
-def _receive_in_steps(space: UserSpace, user_ids: Sequence[str], effect: Effect) -> Iterator[int]:
+def receive_in_steps(space: UserSpace, user_ids: Sequence[str], effect: Effect) -> Iterator[int]:
     """Queues a message for several users, and extends their views if the group's history has it."""
     message, order = effect.message, effect.body
     if effect.prepared is None:

@@ -1,6 +1,7 @@
 """What every feature builds on.
 
 keys, rows, group_rows   the key layout, and the rows of users and groups
+channel_rows             the roster and the broadcasts of a channel
 space                    what one command reads, writes and costs
 registry, row_kinds      declarations of commands, and of rows and their timers
 exports                  the lines that a kind of row adds to a user's export

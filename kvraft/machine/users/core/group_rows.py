@@ -1,6 +1,7 @@
 """The rows of a group: a `Group`, followed by a `GroupMember` with role and join revision for each member.
 
-Each membership is also stored under the user, with the same revision. Every group has at least one owner.
+Each membership is also stored under the user, with the same revision. Every group has at least one owner,
+except for a channel whose last admin was erased.
 """
 
 from __future__ import annotations
@@ -8,7 +9,10 @@ from __future__ import annotations
 from collections.abc import Iterator, Set
 from functools import lru_cache
 
-from kvraft.machine.users.core import keys
+from kvraft.api.limits import CHANNEL_MEMBERS_MAX, MEMBERS_MAX
+from kvraft.api.reasons import Reason
+from kvraft.machine.results import Failed
+from kvraft.machine.users.core import channel_rows, keys
 from kvraft.storage.interfaces import StateReader
 from kvraft.v1 import group_pb2
 
@@ -17,7 +21,8 @@ FIELDS = ("title", "data")
 CONTROLS = ("admins_only", "disappear_after")
 """Such an update also applies those of these that are set."""
 OPTIONS = ("membership_events", "history_retention", *CONTROLS)
-"""The other fields that an update can change."""
+"""The other fields that an update or an import can change."""
+UPDATABLE = (*FIELDS, *OPTIONS, "open")
 
 MEMBER, ADMIN, OWNER = (
     group_pb2.GROUP_ROLE_MEMBER,
@@ -31,6 +36,16 @@ def find(state: StateReader, group_id: str) -> group_pb2.Group | None:
     """Returns a group, if it exists."""
     row = state.get(keys.group_key(group_id))
     return None if row is None else group_pb2.Group.FromString(row)
+
+
+def is_admins_only(state: StateReader, group_id: str) -> bool:
+    """Returns whether a group exists, and only its admins may send."""
+    return _is_admins_only(state.get(keys.group_key(group_id)) or b"")
+
+
+@lru_cache(maxsize=1024)  # every group message needs it, and a group's row rarely changes
+def _is_admins_only(row: bytes) -> bool:
+    return group_pb2.Group.FromString(row).admins_only
 
 
 def member(state: StateReader, group_id: str, user_id: str) -> group_pb2.GroupMember | None:
@@ -62,9 +77,28 @@ def member_ids(state: StateReader, group_id: str) -> list[str]:
     return [row_key[len(start) :].decode() for row_key, _ in state.scan(start, end)]
 
 
-def has_owner(state: StateReader, group_id: str, without: Set[str] = frozenset()) -> bool:
+def possible_owners(state: StateReader, group: group_pb2.Group) -> Iterator[group_pb2.GroupMember]:
+    """Yields the members who are owners or can succeed one. A channel's subscriber cannot, because they would
+    see the others."""
+    if not group.broadcast:
+        return members(state, group.group_id)
+    admins = (member(state, group.group_id, each) for each in channel_rows.admin_ids(state, group.group_id))
+    return filter(None, admins)
+
+
+def has_owner(state: StateReader, group: group_pb2.Group, without: Set[str] = frozenset()) -> bool:
     """Returns whether a group has an owner besides these users."""
-    return any(each.role == OWNER and each.user_id not in without for each in members(state, group_id))
+    return any(each.role == OWNER and each.user_id not in without for each in possible_owners(state, group))
+
+
+def capacity(group: group_pb2.Group) -> int:
+    """Returns how many members a group can have."""
+    return CHANNEL_MEMBERS_MAX if group.broadcast else MEMBERS_MAX
+
+
+def unsupported(what: str) -> Failed:
+    """Returns the refusal of something that channels lack."""
+    return Failed(Reason.CHANNEL_UNSUPPORTED, metadata=(("cause", f"a channel has no {what}"),))
 
 
 def of_user(state: StateReader, user_id: str, after: str = "") -> Iterator[str]:

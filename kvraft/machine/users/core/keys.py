@@ -26,6 +26,7 @@
     04 <S> 01 <user> 00 x <digest 16>           what they have cleared of a conversation (`cleared_rows`)
     04 <S> 01 <user> 00 y <device> 00           the messages that a device did not acknowledge (`outcomes`)
     04 <S> 02 <group> 00                        a group
+    04 <S> 02 <group> 00 a, f, r                those of a channel (`channel_rows`)
     04 <S> 02 <group> 00 k                      the version of its device directory (`directory`)
     04 <S> 02 <group> 00 l <user>               its former members
     04 <S> 02 <group> 00 m <user>               its members

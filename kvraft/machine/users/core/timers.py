@@ -11,7 +11,7 @@ so a backlog of them delays no other timer.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from itertools import islice
 
 from kvraft.machine import features, shards
@@ -29,9 +29,9 @@ BACKGROUND_WORK_MAX = 2_000
 wait for this much work."""
 _TIMERS_MAX = 1_000
 
-Handler = Callable[[UserSpace, bytes], None]
+Handler = Callable[[UserSpace, bytes], Iterable[int] | None]
 """Receives the row key of a timer that has just been deleted, and may set a new one. It does a bounded
-amount of work, or stops when the space `is_spent`."""
+amount of work, or stops when the space `is_spent`. It may return steps."""
 
 HANDLERS: dict[bytes, Handler] = {}
 """By kind of timer, which is one stored byte. `row_kinds.Kind.declare` adds them."""
@@ -79,6 +79,12 @@ def first_due_ms(state: StateReader, clock_ms: int) -> int | None:
     return None
 
 
+def due_rows(state: StateReader, clock_ms: int, kind: bytes) -> Iterator[bytes]:
+    """Yields the row keys of the timers of one kind that the next command may fire."""
+    due = (parts(timer) for timer, _ in islice(_due(state, clock_ms), _TIMERS_MAX))
+    return (row_key for _, found, row_key in due if found == kind)
+
+
 def has_due(state: StateReader, clock_ms: int) -> bool:
     """Returns whether a deadline has passed."""
     return first_due_ms(state, clock_ms) is not None or has_due_in_background(state, clock_ms)
@@ -107,5 +113,5 @@ def _fire(space: UserSpace, clock_ms: int, work_max: int) -> Iterator[int]:
             space.delete(timer, row)
             _, kind, row_key = parts(timer)
             if space.level < features.BUDGETS or space.get(row_key) is not None:  # see `delete`
-                HANDLERS[kind](space, row_key)
+                yield from HANDLERS[kind](space, row_key) or ()
             yield 0

@@ -18,7 +18,7 @@ from typing import NamedTuple
 from kvraft.api.limits import AHEAD_MS_MAX
 from kvraft.machine import features, work
 from kvraft.machine.keys import prefix_end
-from kvraft.machine.users.core import keys, timers
+from kvraft.machine.users.core import channel_rows, keys, timers
 from kvraft.machine.users.core.space import UserSpace
 from kvraft.machine.users.queues import queues
 from kvraft.storage.interfaces import StateReader
@@ -84,6 +84,13 @@ def remove_from_group(space: UserSpace, group_id: str, user_id: str, join_revisi
     row_key = _group_key(group_id, user_id)
     ended = decode_memberships(space.get(row_key))
     _store(space, row_key, [each for each in ended if each.join_revision > join_revision])
+    if space.get(row_key) is None and space.get(keys.member_key(group_id, user_id)) is None:
+        space.write(channel_rows.reader_key(group_id, user_id), None)
+
+
+def forget(space: UserSpace, group_id: str, user_id: str) -> None:
+    """Deletes a group's record of a user's ended memberships, if it has one."""
+    space.write(_group_key(group_id, user_id), None)
 
 
 def _covers(row: bytes | None, revision: int) -> bool:

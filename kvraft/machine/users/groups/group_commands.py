@@ -11,14 +11,15 @@ from typing import Any
 
 from kvraft.api.limits import MEMBERS_MAX
 from kvraft.api.reasons import Reason
+from kvraft.internal.v1.row_pb2 import ChannelRow
 from kvraft.machine import features, work
 from kvraft.machine.results import Failed
 from kvraft.machine.users.accounts import settings
-from kvraft.machine.users.core import group_rows
+from kvraft.machine.users.core import channel_rows, group_rows
 from kvraft.machine.users.core.group_rows import ADMIN, MEMBER, OWNER
 from kvraft.machine.users.core.registry import Steps, command
 from kvraft.machine.users.core.space import UserSpace
-from kvraft.machine.users.groups import memberships, schedules
+from kvraft.machine.users.groups import backfill, memberships, schedules
 from kvraft.machine.users.groups.memberships import Change, announce
 from kvraft.machine.users.history import history_rows, journal, retention
 from kvraft.storage.interfaces import StateReader
@@ -50,14 +51,20 @@ def create(space: UserSpace, request: group_pb2.CreateGroupRequest) -> Steps:
     group_id = request.group.group_id
     if group_rows.find(space.state, group_id) is not None:
         return Failed(Reason.GROUP_EXISTS)
+    if channel_rows.is_channel(space.state, group_id):
+        return Failed(Reason.CHANNEL_BUSY)
     group = group_pb2.Group(group_id=group_id)
     settings.copy_fields(request.group, group, (*group_rows.FIELDS, *group_rows.OPTIONS))
+    if request.group.broadcast and space.level >= features.CHANNELS:
+        group.broadcast, group.admins_only, group.open = True, True, request.group.open
     yield memberships.work_ahead(group, 1 + len(request.member_ids))
     joined = yield from memberships.invite(
         space, group_id, (request.owner_id, *request.member_ids), request.owner_id
     )
     if isinstance(joined, Failed):
         return joined
+    if group.broadcast:
+        channel_rows.put(space, group_id, ChannelRow())
     yield from _add(space, group_id, (request.owner_id,), OWNER)
     yield from _add(space, group_id, joined[1:], MEMBER)
     group.member_count = len(joined)
@@ -80,11 +87,9 @@ def update(space: UserSpace, request: group_pb2.UpdateGroupRequest) -> Steps:
     before.CopyFrom(group)
     paths = request.update_mask.paths or _default_paths(space, request.group)
     settings.copy_fields(request.group, group, paths)
-    changed = [
-        name
-        for name in (*group_rows.FIELDS, *group_rows.OPTIONS)
-        if getattr(group, name) != getattr(before, name)
-    ]
+    if space.level >= features.CHANNELS and (refusal := _option_refusal(group, request.group)) is not None:
+        return refusal
+    changed = [name for name in group_rows.UPDATABLE if getattr(group, name) != getattr(before, name)]
     is_announced = bool(changed) and space.level >= features.CONVERSATION_CONTROLS
     yield memberships.work_ahead(group)
     if "history_retention" in paths:
@@ -98,11 +103,23 @@ def update(space: UserSpace, request: group_pb2.UpdateGroupRequest) -> Steps:
     return group_pb2.UpdateGroupResponse(group=group)
 
 
+def _option_refusal(updated: group_pb2.Group, given: group_pb2.Group) -> Failed | None:
+    """Returns why an update does not suit the kind of its group."""
+    if not updated.broadcast and (given.broadcast or updated.open):
+        cause = "`broadcast` can be set only at creation, and `open` needs it"
+        return Failed(Reason.INVALID_ARGUMENT, metadata=(("cause", cause),))
+    if updated.broadcast and updated.membership_events:
+        return group_rows.unsupported("membership events")
+    if updated.broadcast and not updated.admins_only:
+        return group_rows.unsupported("senders other than its admins")
+    return None
+
+
 def _default_paths(space: UserSpace, group: group_pb2.Group) -> Sequence[str]:
     """Returns the fields that an update without a mask sets."""
     given = [field.name for field, _ in group.ListFields()]
     if space.level >= features.PARTIAL_UPDATES:
-        return [name for name in (*group_rows.FIELDS, *group_rows.OPTIONS) if name in given]
+        return [name for name in group_rows.UPDATABLE if name in given]
     controls = [name for name in group_rows.CONTROLS if name in given]
     if not controls or space.level < features.CONVERSATION_CONTROLS:
         return group_rows.FIELDS
@@ -121,7 +138,12 @@ def delete(space: UserSpace, request: group_pb2.DeleteGroupRequest) -> Steps:
     if request.etag and request.etag != group.etag:
         return Failed(Reason.ETAG_MISMATCH)
     yield memberships.deletion_work(space.state, group)
-    departed = group_rows.member_ids(space.state, request.group_id)
+    # A channel's other members follow in steps.
+    departed = (
+        _actor(space.state, request)
+        if group.broadcast
+        else group_rows.member_ids(space.state, group.group_id)
+    )
     for user_id in departed:
         memberships.delete_member(space, request.group_id, user_id)
         yield 0
@@ -142,13 +164,15 @@ def delete(space: UserSpace, request: group_pb2.DeleteGroupRequest) -> Steps:
 )
 def add_members(space: UserSpace, request: group_pb2.AddGroupMembersRequest) -> Steps:
     """Atomically adds the users who are not members yet."""
-    group = _permitted(space, request.group_id, request.actor_id, ADMIN)
+    found = group_rows.find(space.state, request.group_id)
+    joins_freely = found is not None and found.open and list(request.user_ids) == [request.actor_id]
+    group = _permitted(space, request.group_id, "" if joins_freely else request.actor_id, ADMIN)
     if isinstance(group, Failed):
         return group
     new = [
         each for each in request.user_ids if group_rows.member(space.state, request.group_id, each) is None
     ]
-    if group.member_count + len(new) > MEMBERS_MAX:
+    if group.member_count + len(new) > group_rows.capacity(group):
         return Failed(Reason.GROUP_FULL)
     yield memberships.work_ahead(group, len(new))
     joined = yield from memberships.invite(space, request.group_id, new, request.actor_id)
@@ -156,6 +180,8 @@ def add_members(space: UserSpace, request: group_pb2.AddGroupMembersRequest) -> 
         return joined
     if joined:
         yield from _add(space, request.group_id, joined, MEMBER)
+        if group.broadcast:
+            yield from backfill.send(space, request.group_id, joined, space.revision)
         group.member_count += len(joined)
         memberships.put_group(space, group)
         change = Change(change=message_pb2.MEMBERSHIP_CHANGE_ADDED, user_ids=joined)
@@ -183,14 +209,15 @@ def remove_members(space: UserSpace, request: group_pb2.RemoveGroupMembersReques
     if not leaving:
         return group_pb2.RemoveGroupMembersResponse(removed=0)
     is_emptied = len(leaving) == group.member_count
-    if not is_emptied and not group_rows.has_owner(
-        space.state, group_id, without={each.user_id for each in leaving}
-    ):
+    owner_ids = {each.user_id for each in leaving if each.role == OWNER}
+    if owner_ids and not is_emptied and not group_rows.has_owner(space.state, group, without=owner_ids):
         return Failed(Reason.LAST_OWNER)
     departed = [each.user_id for each in leaving]
     sender_ids = schedules.senders_among(space, group_id, departed)
     work_ahead = (
-        memberships.deletion_work(space.state, group) if is_emptied else memberships.work_ahead(group)
+        memberships.deletion_work(space.state, group)
+        if is_emptied
+        else memberships.work_ahead(group, leaving=len(leaving))
     )
     # Canceling scheduled messages searches the queues of all members, whose size is not known here.
     yield work.ENDLESS if sender_ids else work_ahead
@@ -221,7 +248,7 @@ def set_member_role(space: UserSpace, request: group_pb2.SetGroupMemberRoleReque
         return Failed(Reason.MEMBER_NOT_FOUND, name=request.user_id)
     role = request.role or MEMBER
     if member.role != role:
-        if member.role == OWNER and not group_rows.has_owner(space.state, group_id, without={member.user_id}):
+        if member.role == OWNER and not group_rows.has_owner(space.state, group, without={member.user_id}):
             return Failed(Reason.LAST_OWNER)
         yield memberships.work_ahead(group)
         member.role = role

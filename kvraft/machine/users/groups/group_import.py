@@ -12,7 +12,7 @@ from kvraft.machine import features, work
 from kvraft.machine.results import Failed
 from kvraft.machine.users.accounts import directory
 from kvraft.machine.users.auth import revocations
-from kvraft.machine.users.core import group_rows, keys
+from kvraft.machine.users.core import channel_rows, group_rows, keys
 from kvraft.machine.users.core.effects import Effect, Route
 from kvraft.machine.users.core.registry import Steps, command, reading
 from kvraft.machine.users.core.rows import find_user
@@ -40,6 +40,8 @@ def import_group(space: UserSpace, request: ImportGroupRequest) -> Steps:
     if (request.update or request.validate_only) and space.level < features.COMPARED_IMPORTS:
         return import_rows.NOT_FINALIZED
     state, group_id = space.state, request.group.group_id
+    if channel_rows.is_channel(state, group_id):
+        return group_rows.unsupported("imports")
     log, before = history_rows.group_log(group_id), group_rows.find(state, group_id)
     members = [each for each in request.members if not revocations.was_erased(state, each.user_id)]
     if not members:

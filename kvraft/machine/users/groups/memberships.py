@@ -14,7 +14,15 @@ from kvraft.machine.plain import Order, outgoing
 from kvraft.machine.results import Failed
 from kvraft.machine.users.accounts import blocks, conversation_settings, directory, fanout
 from kvraft.machine.users.changes import recording
-from kvraft.machine.users.core import effects, exports, group_rows, keys, timers, user_incarnations
+from kvraft.machine.users.core import (
+    channel_rows,
+    effects,
+    exports,
+    group_rows,
+    keys,
+    timers,
+    user_incarnations,
+)
 from kvraft.machine.users.core.effects import Effect
 from kvraft.machine.users.core.row_kinds import USER, Kind, Pass, Timer
 from kvraft.machine.users.core.rows import find_user, put_user, unqueued_receipt_devices
@@ -52,12 +60,15 @@ def put_group(space: UserSpace, group: group_pb2.Group) -> None:
 
 
 def delete_group(space: UserSpace, group_id: str) -> Iterator[int]:
-    """Deletes a group without members, in steps. Its history is hidden at once, and deleted by its timer."""
+    """Deletes a group without members, or a channel, in steps. Its history is hidden at once, and deleted by
+    its timer."""
     _delete(space, keys.group_key(group_id))
     directory.forget(space, group_id)
     retention.recheck(space, history_rows.group_log(group_id), clear=True)
     media_links.end_group(space, group_id)
-    if space.level >= features.FORMER_MEMBER_NOTICE:
+    if channel_rows.is_channel(space.state, group_id):
+        channel_rows.add_broadcast(space, group_id, Effect(space, "left", group_id))
+    elif space.level >= features.FORMER_MEMBER_NOTICE:
         yield from _notify_former_members(space, group_id, "")
 
 
@@ -91,6 +102,10 @@ def put_member(space: UserSpace, group_id: str, changed: group_pb2.GroupMember) 
     """Writes a member, new or not."""
     row_key = keys.member_key(group_id, changed.user_id)
     space.put(row_key, changed.SerializeToString(deterministic=True), space.get(row_key))
+    if channel_rows.is_channel(space.state, group_id):
+        channel_rows.update_reader(space, group_id, changed.user_id, join_revision=changed.join_revision)
+        admin_row = keys.NO_ROW if changed.role >= group_rows.ADMIN else None
+        space.write(channel_rows.admin_key(group_id, changed.user_id), admin_row)
 
 
 def delete_member(space: UserSpace, group_id: str, user_id: str) -> None:
@@ -102,6 +117,9 @@ def delete_member(space: UserSpace, group_id: str, user_id: str) -> None:
     schedules.forget(space, group_id, user_id)
     _delete(space, keys.member_key(group_id, user_id))
     space.write(history_rows.group_log(group_id).marker(user_id), None)
+    if channel_rows.is_channel(space.state, group_id):
+        channel_rows.update_reader(space, group_id, user_id, join_revision=0, leave_revision=space.revision)
+        space.write(channel_rows.admin_key(group_id, user_id), None)
 
 
 def _delete(space: UserSpace, row_key: bytes) -> None:
@@ -241,7 +259,7 @@ def end_for_erased(space: UserSpace, user_id: str, group_id: str, join_revision:
 @effects.handler("erased", early=True)
 def _erased(space: UserSpace, group_ids: Sequence[str], effect: Effect) -> Iterator[int]:
     """Removes an erased user from a group and its former members. If no owner is left, the admin who joined
-    first becomes one, or else the member who did."""
+    first becomes one or, except in a channel, else the member who did."""
     group_id, user_id = group_ids[0], effect.body.user_id
     group, gone = group_rows.find(space.state, group_id), group_rows.member(space.state, group_id, user_id)
     # Another join revision belongs to a later membership, perhaps of the ID's next owner.
@@ -257,25 +275,29 @@ def _erased(space: UserSpace, group_ids: Sequence[str], effect: Effect) -> Itera
         return
     change = Change(change=message_pb2.MEMBERSHIP_CHANGE_LEFT, user_ids=[user_id])
     if gone.role == group_rows.OWNER:
-        space.looked_at += group.member_count
-        if not group_rows.has_owner(space.state, group_id):
-            members = group_rows.members(space.state, group_id)
-            successor = min(members, key=lambda each: (-each.role, each.join_revision, each.user_id))
+        candidates = list(group_rows.possible_owners(space.state, group))
+        space.looked_at += len(candidates)
+        if candidates and all(each.role != group_rows.OWNER for each in candidates):
+            successor = min(candidates, key=lambda each: (-each.role, each.join_revision, each.user_id))
             successor.role, change.new_owner_id = group_rows.OWNER, successor.user_id
             put_member(space, group_id, successor)
     put_group(space, group)
     yield from announce(space, group, "", change)
 
 
-def work_ahead(group: group_pb2.Group, joining: int = 0) -> int:
+def work_ahead(group: group_pb2.Group, joining: int = 0, *, leaving: int = 0) -> int:
     """Returns the work that a command announces before it changes the members (`registry.Steps`)."""
-    members = group.member_count + joining
+    members = joining + (leaving if group.broadcast else group.member_count)
     return work.ahead_for_queues(members * DEVICES_MAX if group.membership_events else members)
 
 
 def deletion_work(state: StateReader, group: group_pb2.Group) -> int:
     """Like `work_ahead`, for a command that deletes the group. That also visits the former members."""
-    return work.ENDLESS if departures.are_many(state, group.group_id) else work_ahead(group)
+    return (
+        work.ENDLESS
+        if departures.are_many(state, group.group_id)
+        else work_ahead(group, leaving=group.member_count)
+    )
 
 
 def announce(
@@ -289,6 +311,9 @@ def announce(
 
     Blocks do not apply: every member needs the member list."""
     recording.group_changed(space, group.group_id, actor_id, change)
+    if group.broadcast:
+        yield from _announce_in_channel(space, group.group_id, change)
+        return
     # A join has its own record, and so has an event in the history.
     is_recorded = isinstance(change, Change) and (
         group.membership_events or change.change == message_pb2.MEMBERSHIP_CHANGE_CREATED
@@ -314,6 +339,15 @@ def announce(
     if members and isinstance(change, Change):  # released clients expect no other event in history
         history.add_to_group(space, effect)
     yield from effects.Route(space, group.group_id, [*members, *departed]).send(effect)
+
+
+def _announce_in_channel(space: UserSpace, group_id: str, change: Change | Update) -> Iterable[int]:
+    """Reports a change of a channel's fields to all members, and a new role only to its holder. Returns
+    steps."""
+    if isinstance(change, Update):
+        return journal.add_for_members(space, group_id)
+    has_new_role = change.user_ids[:] if change.role else list(filter(None, [change.new_owner_id]))
+    return effects.Route(space, group_id, has_new_role).send(Effect(space, "group_announced", group_id))
 
 
 def _announce_silently(space: UserSpace, group: group_pb2.Group) -> Iterable[int]:

@@ -9,16 +9,15 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from itertools import chain, islice
 
-from kvraft.api.limits import MEMBERS_MAX
 from kvraft.internal.v1 import cell_pb2
 from kvraft.machine import work
 from kvraft.machine.users.accounts import blocks
 from kvraft.machine.users.auth import revocations
-from kvraft.machine.users.core import effects, group_rows, keys, placement
+from kvraft.machine.users.core import channel_rows, effects, group_rows, keys, placement
 from kvraft.machine.users.core.effects import Effect
 from kvraft.machine.users.core.rows import devices_of
 from kvraft.machine.users.core.space import UserSpace
-from kvraft.machine.users.groups import departures, memberships
+from kvraft.machine.users.groups import backfill, broadcasts, departures, memberships
 from kvraft.machine.users.history import history, history_rows, journal
 from kvraft.machine.users.history.conversations import Conversation
 from kvraft.machine.users.history.history_rows import GAP, SPAN, Place, Span, Thread, decode_thread
@@ -58,10 +57,14 @@ def repair(space: UserSpace, reference: cell_pb2.Reference.Member) -> None:
     member = group_rows.member(space.state, group_id, user_id)
     if member is None:
         effects.send(space, group_id, [user_id], Effect(space, "left", group_id))
-    else:
-        effects.send(
-            space, group_id, [user_id], Effect(space, "membership", _describe(space, group_id, member))
-        )
+        return
+    is_channel = channel_rows.is_channel(space.state, group_id)
+    # The description ends with the last entry of the log, which no post may follow.
+    for _ in broadcasts.catch_up(space, group_id, user_id) if is_channel else ():
+        pass
+    effects.send(space, group_id, [user_id], Effect(space, "membership", _describe(space, group_id, member)))
+    for _ in backfill.send(space, group_id, [user_id], member.join_revision) if is_channel else ():
+        pass
 
 
 def _rejoin(space: UserSpace, reference: cell_pb2.Reference.Member) -> None:
@@ -75,7 +78,11 @@ def _rejoin(space: UserSpace, reference: cell_pb2.Reference.Member) -> None:
         or not restore.lost_after < revision < restore.incarnation
         or group.create_time.ToMilliseconds() >= restore.restore_ms  # the ID has been reused
         or departures.last_join_revision(space.state, group_id, user_id) >= revision
-        or (group.member_count >= MEMBERS_MAX if member is None else member.join_revision >= revision)
+        or (
+            group.member_count >= group_rows.capacity(group)
+            if member is None
+            else member.join_revision >= revision
+        )
     ):
         return
     group.member_count += member is None

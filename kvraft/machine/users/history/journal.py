@@ -18,7 +18,7 @@ from typing import NamedTuple
 from kvraft.api import binary
 from kvraft.api.limits import CURSOR_AGE_MS_MAX
 from kvraft.machine import features
-from kvraft.machine.users.core import effects, exports, group_rows, keys, timers
+from kvraft.machine.users.core import channel_rows, effects, exports, group_rows, keys, timers
 from kvraft.machine.users.core.effects import Effect
 from kvraft.machine.users.core.row_kinds import USER, Kind, Timer
 from kvraft.machine.users.core.space import UserSpace
@@ -168,8 +168,11 @@ def add_for_members(space: UserSpace, group_id: str) -> Iterable[int]:
     """Records a change of a group for each of its members. Returns steps, which the caller must run."""
     if space.level < features.SYNCHRONIZATION:
         return ()
-    route = effects.Route(space, group_id, group_rows.member_ids(space.state, group_id))
-    return route.send(Effect(space, "group_changed", group_id))
+    effect = Effect(space, "group_changed", group_id)
+    if channel_rows.is_channel(space.state, group_id):
+        channel_rows.add_broadcast(space, group_id, effect)
+        return ()
+    return effects.Route(space, group_id, group_rows.member_ids(space.state, group_id)).send(effect)
 
 
 @effects.handler("group_changed")

@@ -82,7 +82,7 @@ def _version_demand(space: UserSpace, group_id: str, author_id: str, current: Ve
     """Returns whether some reader may miss an edit, and whether one is likely to have seen `current`."""
     group = group_rows.find(space.state, group_id)
     # The members may have changed since `current`, so someone who saw it may have left.
-    if group is None or group.mod_revision > current.revision:
+    if group is None or group.broadcast or group.mod_revision > current.revision:
         return True, True
     is_wanted = False
     for user_id in group_rows.member_ids(space.state, group_id):
@@ -163,6 +163,11 @@ def note_departure(space: UserSpace, user_id: str, group_id: str, join_revision:
     if space.level >= features.MESSAGE_LIFETIME and space.get(view.thread()) is not None:
         row_key = view.prefix(MEMBERSHIPS)
         _put_bounds(space, row_key, [*_bounds(space.state, row_key), join_revision, revision][-_BOUNDS_MAX:])
+
+
+def show_edits_before(space: UserSpace, view: Place, join_revision: int) -> None:
+    """Lets a channel's new member see all earlier edits, as if they had always been a member."""
+    _put_bounds(space, view.prefix(MEMBERSHIPS), [0, join_revision])
 
 
 def _bounds(state: StateReader, row_key: bytes) -> list[int]:

@@ -19,7 +19,7 @@ from kvraft.machine import features
 from kvraft.machine.plain import Outgoing, Recipient, Times
 from kvraft.machine.results import Failed
 from kvraft.machine.users.accounts import blocks
-from kvraft.machine.users.core import effects, group_rows, keys, placement, policy
+from kvraft.machine.users.core import channel_rows, effects, group_rows, keys, placement, policy
 from kvraft.machine.users.core.effects import Effect
 from kvraft.machine.users.core.rows import find_user
 from kvraft.machine.users.core.space import UserSpace
@@ -114,7 +114,10 @@ def _blocks_sender(state: StateReader, row: MediaRow, grant: MediaShareRow, view
 
 
 def group_blockers(state: StateReader, message: Outgoing | message_pb2.Message) -> list[str]:
-    """Returns the members of a message's group who block its sender."""
+    """Returns the members of a message's group who block its sender. A channel has too many to read, so its
+    downloads check the blocks."""
+    if channel_rows.is_channel(state, message.group_id):
+        return []
     members = group_rows.member_ids(state, message.group_id)
     return [each for each in members if blocks.rejects(state, each, message)]
 
@@ -237,7 +240,9 @@ def _grant(
     blockers = [each.user_id for each in addressed if each.is_blocking]
     grant = MediaShareRow(revision=space.revision, group_id=message.group_id)
     if message.group_id:
-        if has_read_blocks(space):
+        if channel_rows.is_channel(space.state, message.group_id):
+            grant.is_unchecked = True
+        elif has_read_blocks(space):
             blockers, grant.is_unchecked = group_blockers(space.foreign, message), space.lacks_foreign_rows
         grant.excluded.extend(_digest(row, user_id) for user_id in blockers)
     is_received = not message.group_id and not blockers

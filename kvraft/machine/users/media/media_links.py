@@ -20,7 +20,7 @@ from itertools import islice
 from kvraft.internal.v1 import cell_pb2
 from kvraft.internal.v1.media_row_pb2 import MediaLinkRow, MediaShareRow, MediaSweepRow
 from kvraft.machine.keys import prefix_end
-from kvraft.machine.users.core import effects, group_rows, keys, policy, timers
+from kvraft.machine.users.core import channel_rows, effects, group_rows, keys, policy, timers
 from kvraft.machine.users.core.effects import Effect
 from kvraft.machine.users.core.row_kinds import Kind, Timer
 from kvraft.machine.users.core.space import UserSpace
@@ -192,6 +192,9 @@ def _on_removal(space: UserSpace, _: object, effect: Effect) -> None:
         return  # a restore has brought back an entry whose pending effect was cleared
     if link.queued_until_ms <= space.clock_ms:
         _release(space, row_key, link, list(body.user_ids), 1)
+    elif body.group_id and channel_rows.is_channel(space.state, body.group_id):
+        link.keep_until_ms = link.queued_until_ms  # the link cannot list so many members
+        _release(space, row_key, link, [], 1)
     elif body.group_id:
         link.probed_id = ""
         _put(space, row_key, link, space.clock_ms)

@@ -19,12 +19,20 @@ from kvraft.machine.results import Failed
 from kvraft.machine.users.accounts import fanout
 from kvraft.machine.users.auth import revocations
 from kvraft.machine.users.changes import recording
-from kvraft.machine.users.core import effects, group_rows, keys, placement, policy, user_incarnations
+from kvraft.machine.users.core import (
+    channel_rows,
+    effects,
+    group_rows,
+    keys,
+    placement,
+    policy,
+    user_incarnations,
+)
 from kvraft.machine.users.core.effects import Effect
 from kvraft.machine.users.core.registry import Steps, command, reading
 from kvraft.machine.users.core.rows import Device, devices_of
 from kvraft.machine.users.core.space import UserSpace
-from kvraft.machine.users.groups import departures
+from kvraft.machine.users.groups import broadcasts, departures
 from kvraft.machine.users.history import entries, fullness, history_rows, retention, revisions, sizes
 from kvraft.machine.users.media import media_grants
 from kvraft.machine.users.messages import copies, deduplication, device_payloads, permissions
@@ -110,8 +118,8 @@ def edit(space: UserSpace, request: message_pb2.EditMessageRequest) -> Steps:
     if target is None:
         return _NOT_FOUND
     route = yield from _route(space, request, target)
-    if route.is_full():
-        return Failed(Reason.OUTBOX_FULL)
+    if (refusal := _backlog_refusal(space, request, route)) is not None:
+        return refusal
     has_one_lifetime = target.lifetime.disappear_ms or not policy.is_legacy(space)
     expire_ms = target.event_expiry(space.clock_ms) if has_one_lifetime else 0
     if target.is_deleted or expire_ms is None or _is_cancelled(space, request, target):
@@ -193,8 +201,8 @@ def delete(space: UserSpace, request: message_pb2.DeleteMessageRequest) -> Steps
         return _OF_APPLICATION
     _set_role(event, target.role)
     route = yield from _route(space, request, target)
-    if route.is_full():
-        return Failed(Reason.OUTBOX_FULL)
+    if (refusal := _backlog_refusal(space, request, route)) is not None:
+        return refusal
     # A second deletion does nothing, unless a restore may have brought back a copy.
     if target.is_deleted and not _may_have_returned(space, target):
         return message_pb2.DeleteMessageResponse(deleted=False)
@@ -317,7 +325,7 @@ def _in_deleted_group(
     """Trusts the application's revision if everyone who was a member then has left, as when a group was
     deleted with its history. Only their queues can tell whether the message exists."""
     group_id, revision = request.group_id, request.revision
-    if request.actor_id or not revision:
+    if request.actor_id or not revision or _is_in_channel(space, request):
         return None
     if any(each.join_revision < revision for each in group_rows.members(space.state, group_id)):
         return None
@@ -349,9 +357,12 @@ def _is_inherited(space: UserSpace, request: Request, actor_id: str, target: _Ta
 
 
 def _route(space: UserSpace, request: Request, target: _Target) -> Generator[int, None, effects.Route]:
-    """Returns the route to the users who may have a copy. Only a deletion goes to former members."""
+    """Returns the route to the users who may have a copy. Only a deletion goes to former members. A channel's
+    route is empty, because a broadcast reaches its users."""
     group_id, revision = request.group_id, target.revision
-    if group_id:
+    if _is_in_channel(space, request):
+        user_ids = []
+    elif group_id:
         joined = {each.user_id: each.join_revision for each in group_rows.members(space.state, group_id)}
         user_ids = [user_id for user_id, join_revision in joined.items() if join_revision < revision]
         if isinstance(request, message_pb2.DeleteMessageRequest):
@@ -369,6 +380,19 @@ def _route(space: UserSpace, request: Request, target: _Target) -> Generator[int
             if not revocations.is_erased_since(space.state, each, target.accept_ms, revision)
         ]
     return effects.Route(space, group_id or request.user_id, user_ids)
+
+
+def _is_in_channel(space: UserSpace, request: Request | message_pb2.Message) -> bool:
+    return bool(request.group_id) and channel_rows.is_channel(space.state, request.group_id)
+
+
+def _backlog_refusal(space: UserSpace, request: Request, route: effects.Route) -> Failed | None:
+    """Returns the refusal of a change for which too many earlier effects are waiting."""
+    if not _is_in_channel(space, request):
+        return Failed(Reason.OUTBOX_FULL) if route.is_full() else None
+    if space.get(keys.group_key(request.group_id)) is None:  # its roster is being deleted
+        return Failed(Reason.GROUP_NOT_FOUND, name=request.group_id)
+    return broadcasts.refusal(space, request.group_id)
 
 
 def _change_body(payloads: Mapping[Device, bytes], expire_ms: int) -> cell_pb2.Effect.Change:
@@ -401,6 +425,11 @@ def _change(
         revisions.change_entry(space, history_rows.group_log(event.group_id), event)
     effect = Effect(space, "change", order, outgoing(event))
     effect.knows_owners = not event.group_id
-    yield from route.send(effect)
+    if _is_in_channel(space, event):
+        channel_rows.add_broadcast(space, event.group_id, effect)
+        actor_id = event.event.deleted.moderator_id or event.sender_id
+        yield from broadcasts.catch_up(space, event.group_id, actor_id)
+    else:
+        yield from route.send(effect)
     if not order.is_repeated:
         recording.changed(space, event, order.expire_ms, target.accept_ms)

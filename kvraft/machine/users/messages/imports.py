@@ -19,7 +19,14 @@ from kvraft.machine.plain import DEFAULT_TIMES, Order, Outgoing, Recipient, outg
 from kvraft.machine.results import Failed
 from kvraft.machine.users.accounts import blocks
 from kvraft.machine.users.auth import revocations
-from kvraft.machine.users.core import group_rows, pending_effects, placement, quotas, user_incarnations
+from kvraft.machine.users.core import (
+    channel_rows,
+    group_rows,
+    pending_effects,
+    placement,
+    quotas,
+    user_incarnations,
+)
 from kvraft.machine.users.core.effects import Effect, Route
 from kvraft.machine.users.core.registry import Steps, command
 from kvraft.machine.users.core.space import UserSpace
@@ -111,6 +118,8 @@ def import_history(space: UserSpace, request: ImportHistoryRequest) -> Steps:
         return import_rows.NOT_FINALIZED
     if group_id and group_rows.find(space.state, group_id) is None and not request.validate_only:
         return Failed(Reason.GROUP_NOT_FOUND, name=group_id)
+    if group_id and channel_rows.is_channel(space.state, group_id):
+        return group_rows.unsupported("imports")
     if peer_id and pending_effects.may_exist(space, user_id, peer_id):
         return Failed(Reason.OUTBOX_FULL)  # a backup may hold back the previous import, so the caller retries
     sides = [Side(space.state, history_rows.view_of(user_id, peer_id, group_id).log())]

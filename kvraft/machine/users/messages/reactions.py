@@ -20,6 +20,7 @@ from kvraft.machine.users.accounts import blocks, fanout
 from kvraft.machine.users.auth import revocations
 from kvraft.machine.users.changes import recording
 from kvraft.machine.users.core import (
+    channel_rows,
     effects,
     group_rows,
     keys,
@@ -87,6 +88,8 @@ def _set_in_group(space: UserSpace, request: SetReactionRequest) -> SetReactionR
     user_id, group_id, revision, value = request.user_id, request.group_id, request.revision, request.value
     if space.get(keys.group_key(group_id)) is None:
         return Failed(Reason.GROUP_NOT_FOUND, name=group_id)
+    if channel_rows.is_channel(space.state, group_id):
+        return group_rows.unsupported("reactions")
     if (joined := group_rows.join_revision(space.state, group_id, user_id)) is None:
         return _remove_as_former_member(space, request)
     log, is_delivered = history_rows.group_log(group_id), _is_delivered(space.foreign, request)

@@ -17,7 +17,7 @@ from kvraft.machine.plain import Marker, MarkRead, Order, Outgoing, Posted
 from kvraft.machine.results import Failed, UserDataResult
 from kvraft.machine.users.accounts import blocks
 from kvraft.machine.users.auth import revocations
-from kvraft.machine.users.core import effects, group_rows, keys, pending_effects, placement
+from kvraft.machine.users.core import channel_rows, effects, group_rows, keys, pending_effects, placement
 from kvraft.machine.users.core.effects import Effect, Route
 from kvraft.machine.users.core.registry import PLAIN_WORK, Steps, command
 from kvraft.machine.users.core.rows import devices_and_blocks
@@ -330,7 +330,7 @@ def _pending_entries(space: UserSpace, request: MarkRead) -> list[_PendingEffect
 def receipt_work(state: StateReader, event: Outgoing, marker: Marker) -> int:
     """Returns the work to announce before a group receives a marker (`registry.Steps`)."""
     group = group_rows.find(state, event.group_id)
-    if group is None:
+    if group is None or group.broadcast:
         return 0
     work_max = work.ahead_for_queues(group.member_count * DEVICES_MAX)
     if not work_max or marker.spans or departures.is_listed(state, event.group_id, event.sender_id):
@@ -349,12 +349,14 @@ def _is_direct(posted: Posted) -> bool:
 
 
 def _receive(space: UserSpace, owner_ids: Sequence[str], effect: Effect) -> Iterable[int] | None:
-    """Stores a marker with the log of the group or peer, and queues the receipts."""
+    """Stores a marker with the log of the group or peer, and queues the receipts. A channel discards it."""
     event, marker = effect.message, effect.body
     reader_id, group_id, through = event.sender_id, event.group_id, event.read_revision
     announced_ids: list[str] = []
     if group_id:
         if not _is_member(space, group_id, reader_id, effect.revision):
+            return None
+        if channel_rows.is_channel(space.state, group_id):
             return None
         log, blocked = history_rows.group_log(group_id), set(marker.blocked_ids)
         spans = marker.spans

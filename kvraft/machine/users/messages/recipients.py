@@ -41,4 +41,4 @@ def recipients(
 def estimate(state: StateReader, group_id: str) -> int:
     """Returns the approximate work of a message to a group or, if `group_id` is empty, to a user."""
     group = group_rows.find(state, group_id) if group_id else None
-    return RECIPIENT_WORK * (1 if group is None else group.member_count)
+    return RECIPIENT_WORK * (1 if group is None or group.broadcast else group.member_count)

@@ -22,6 +22,7 @@ from kvraft.machine.users.accounts import dropped_messages, fanout
 from kvraft.machine.users.changes import recording
 from kvraft.machine.users.core import (
     calendar_time,
+    channel_rows,
     effects,
     group_rows,
     keys,
@@ -33,7 +34,7 @@ from kvraft.machine.users.core.effects import Effect, Route
 from kvraft.machine.users.core.registry import Steps, command
 from kvraft.machine.users.core.rows import Device
 from kvraft.machine.users.core.space import UserSpace
-from kvraft.machine.users.groups import schedules
+from kvraft.machine.users.groups import broadcasts, schedules
 from kvraft.machine.users.history import delivery_markers, fullness, history, retention, sizes
 from kvraft.machine.users.media import media_grants
 from kvraft.machine.users.messages import device_payloads, disappearing, permissions
@@ -80,7 +81,7 @@ def _reads(request: message_pb2.SendMessageRequest) -> Callable[[StateReader], N
             media_grants.reader_floor(state, sender_id)
             media_grants.readable(state, *file, sender_id)
         if request.message.scope_group_id:
-            permissions.scope_refusal(state, request.message)
+            permissions.scope_refusal(state, request.message, features.LATEST)
 
     has_direct_version = request.directory_version and not request.message.group_id
     has_reads = file is not None or has_direct_version or request.message.scope_group_id
@@ -131,7 +132,10 @@ def send(space: UserSpace, request: message_pb2.SendMessageRequest) -> SendResul
     # First, so that a retry gets its original result even if the send would be refused by now.
     if (earlier := record.answer()) is not None:
         return earlier
-    if message.scope_group_id and (refusal := permissions.scope_refusal(space.foreign, message)) is not None:
+    if (
+        message.scope_group_id
+        and (refusal := permissions.scope_refusal(space.foreign, message, space.level)) is not None
+    ):
         return refusal
     times = _times(request, space)
     if times is None:
@@ -148,7 +152,8 @@ def send(space: UserSpace, request: message_pb2.SendMessageRequest) -> SendResul
             return _refusal(space, message) or found
         given = found
     if message.group_id:
-        return _send_to_group(space, message, record, times, collapse_key)
+        send_to = _post if channel_rows.is_channel(space.state, message.group_id) else _send_to_group
+        return send_to(space, message, record, times, collapse_key)
     return _send_to_user(space, message, record, times, collapse_key, given)
 
 
@@ -451,6 +456,32 @@ def _send_to_group(
     record.remember(result, queued_times)
     for queue in full[:FULL_RESULTS_MAX]:
         result.add_device(queue.device_id, None, queue.user_id)
+    return result
+
+
+def _post(space: UserSpace, message: Outgoing, record: SendRecord, times: Times, collapse_key: str) -> Steps:
+    """Appends a message to a channel's history and broadcasts. Only its sender receives it at once."""
+    group_id = message.group_id
+    if (refused := _refusal(space, message)) is not None:
+        return refused
+    if message.request_receipt or times.due_ms:
+        return group_rows.unsupported("scheduled posts" if times.due_ms else "receipts")
+    if message.keep_history and (refused := _history_refusal(space, message)) is not None:
+        return refused
+    if (refused := broadcasts.refusal(space, group_id)) is not None:
+        return refused
+    yield 0
+    queued_times = _limited_to_retention(space, message, times) if message.keep_history else times
+    order = Order(expire_ms=queued_times.expire_ms, collapse_key=collapse_key, honors_blocks=True)
+    effect = Effect(space, "enqueue", order, message)
+    media_grants.attach(space, message, ())
+    if message.keep_history:
+        history.add_to_group(space, effect)
+    channel_rows.add_broadcast(space, group_id, effect)
+    yield from broadcasts.catch_up(space, group_id, message.sender_id)
+    recording.sent(space, message, is_blocked=False, queue_expire_ms=times.expire_ms)
+    result = accepted(_QUEUED, space.revision, space.clock_ms, 0)
+    record.remember(result, queued_times)
     return result
 
 

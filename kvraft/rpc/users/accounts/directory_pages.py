@@ -17,6 +17,7 @@ from kvraft.machine.users.accounts import directory, prekeys
 from kvraft.machine.users.core import group_rows
 from kvraft.machine.users.core.rows import devices_of, find_user
 from kvraft.node.serving import Serving
+from kvraft.node.writes.refusals import request_error
 from kvraft.rpc.core import pages
 from kvraft.rpc.core.page_tokens import unknown_token
 from kvraft.storage.interfaces import StateReader
@@ -71,8 +72,10 @@ class DirectoryPage:
                 raise RequestError.of(Reason.USER_NOT_FOUND)
             return {each: 0 for each in sorted((user_id, peer_id)) if each > self._after_id}
         group, member = group_rows.find(state, group_id), group_rows.member(state, group_id, user_id)
-        if member is None:
+        if group is None or member is None:
             raise RequestError.of(Reason.GROUP_NOT_FOUND if group is None else Reason.NOT_MEMBER)
+        if group.broadcast:
+            raise request_error(group_rows.unsupported("device directory"))
         members = islice(group_rows.members(state, group_id, self._after_id), self._size + 1)
         return {each.user_id: each.join_revision for each in members}
 

@@ -18,10 +18,10 @@ from kvraft.machine.cells import inbox
 from kvraft.machine.keys import prefix_end
 from kvraft.machine.plain import outgoing
 from kvraft.machine.users.auth import revocations
-from kvraft.machine.users.core import group_rows, keys, outbox, placement, quotas
+from kvraft.machine.users.core import channel_rows, group_rows, keys, outbox, placement, quotas
 from kvraft.machine.users.core.fingerprints import CLOCK_MARGIN_MS
 from kvraft.machine.users.core.rows import Device
-from kvraft.machine.users.groups import departures
+from kvraft.machine.users.groups import broadcasts, departures
 from kvraft.machine.users.history import conversation_rows
 from kvraft.machine.users.messages import deduplication
 from kvraft.machine.users.queues import locators, outcomes, queue_quotas, queue_rows, queues
@@ -129,11 +129,15 @@ def _in_group(
     transit or unknown. Returns None if the message has reached the user's cell."""
     group_id, user_id = request.group_id, request.user_id
     joined = group_rows.join_revision(state, group_id, user_id)
+    is_channel = channel_rows.is_channel(state, group_id)
     if joined is None or joined > revision:
         if not departures.was_member(state, group_id, user_id, revision):
             return admin_pb2.MESSAGE_OUTCOME_NOT_MEMBER
-        if departures.may_be_merged(state, group_id, user_id, revision):
+        # A channel does not record whether a post had reached the user when they left.
+        if is_channel or departures.may_be_merged(state, group_id, user_id, revision):
             return _UNKNOWN
+    if is_channel and broadcasts.is_waiting(state, group_id, user_id, revision):
+        return admin_pb2.MESSAGE_OUTCOME_IN_TRANSIT
     waiting = outbox.next_revision(state, shard_of(group_id), shard_of(user_id), applied)
     return admin_pb2.MESSAGE_OUTCOME_IN_TRANSIT if 0 < waiting <= revision else None
 
@@ -150,7 +154,9 @@ class Lookup:
         self._unsearched: set[str] = set()
         """The devices with more old jobs than a lookup reads."""
         self._restore_ms = _restore_ms(view, request.user_id)
-        self._may_be_late = bool(request.group_id) and placement.table(view) is not None
+        self._may_be_late = bool(request.group_id) and (
+            placement.table(view) is not None or channel_rows.is_channel(view, request.group_id)
+        )
         """Whether the message may come from another cell, with a delay and by another clock."""
 
     async def explain(self, send: Send | None, since_ms: int) -> LookupMessageResponse:

@@ -11,7 +11,7 @@ from kvraft.api.reasons import Reason
 from kvraft.api.shards import shard_of
 from kvraft.internal.v1.cell_peer_pb2 import HandOverRequest, HandOverResponse
 from kvraft.machine.results import Failed
-from kvraft.machine.users.core import group_rows
+from kvraft.machine.users.core import channel_rows, group_rows
 from kvraft.machine.users.messages import permissions
 from kvraft.machine.users.messages.recipients import recipients
 from kvraft.node import ephemeral
@@ -57,6 +57,8 @@ async def _hand_over(
             metadata={"leader_id": str(leader_id), "leader_address": headers.client_address(leader_id)},
         )
     message, cells = request.message, node.cells
+    if message.group_id and channel_rows.is_channel(node.state, message.group_id):
+        raise request_error(group_rows.unsupported("ephemeral messages"))
     by_cell: dict[int, list[str]] = {}
     here = group_rows.member_ids(node.state, message.group_id) if message.group_id else []
     if message.group_id and cells.is_sharded:

@@ -5,9 +5,11 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from kvraft.api.limits import AHEAD_MS_MAX, TITLE_BYTES_MAX
+from kvraft.machine import features
 from kvraft.machine.users.core import group_rows
 from kvraft.rpc.core.rules import check_not_empty, invalid
 from kvraft.rpc.users.accounts.settings_requests import check_retention
+from kvraft.rpc.validation import feature_level
 from kvraft.rpc.validation.checks import check_bytes, check_group_id, check_new_id, check_user_id
 from kvraft.rpc.validation.edit_checks import (
     check_different,
@@ -28,6 +30,8 @@ def check_create_group(request: group_pb2.CreateGroupRequest) -> None:
     check_new_id("group.group_id", request.group.group_id)
     check_user_id("owner_id", request.owner_id)
     check_user_ids("member_ids", request.member_ids)
+    if request.group.open and not request.group.broadcast:
+        raise invalid("group.open", "needs `broadcast`")
     if request.owner_id in request.member_ids:
         raise invalid("member_ids", "must not contain the owner, who is added automatically")
 
@@ -36,7 +40,9 @@ def check_create_group(request: group_pb2.CreateGroupRequest) -> None:
 def check_update_group(request: group_pb2.UpdateGroupRequest) -> None:
     """Checks an UpdateGroup."""
     check_group(request.group)
-    check_mask("update_mask", request.update_mask, (*group_rows.FIELDS, *group_rows.OPTIONS))
+    check_mask("update_mask", request.update_mask, group_rows.UPDATABLE)
+    if "open" in request.update_mask.paths:
+        feature_level.require(features.CHANNELS, "`open`")
     check_etag("etag", request.etag)
     check_fields(request)
 
@@ -56,6 +62,10 @@ def check_group(group: group_pb2.Group) -> None:
     check_group_id("group.group_id", group.group_id)
     check_bytes("group.title", group.title, TITLE_BYTES_MAX)
     check_bytes("group.data", group.data, DATA_BYTES_MAX)
+    if group.broadcast or group.open:
+        feature_level.require(features.CHANNELS, "a channel")
+    if group.broadcast and group.membership_events:
+        raise invalid("group.membership_events", "must not be set for a channel, whose members are private")
     if group.HasField("disappear_after"):
         check_duration("group.disappear_after", group.disappear_after, 1, AHEAD_MS_MAX // 1_000)
     if group.HasField("history_retention"):

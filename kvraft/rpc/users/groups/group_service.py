@@ -10,7 +10,7 @@ from typing import cast
 from kvraft.api.errors import RequestError
 from kvraft.api.reasons import Reason
 from kvraft.api.shards import shard_of
-from kvraft.machine.users.core import group_rows, keys, pending_effects
+from kvraft.machine.users.core import channel_rows, group_rows, keys, pending_effects
 from kvraft.rpc.admission.callers import Member
 from kvraft.rpc.admission.calls import CALL
 from kvraft.rpc.core.context import Context
@@ -32,7 +32,11 @@ class GroupServicer(UserService):
         check_group_id("group_id", request.group_id)
         state = await self._fresh(request.consistency, request.min_revision)
         self._check_member(request.group_id)
-        return group_pb2.GetGroupResponse(header=self._header(), group=_group(state, request.group_id))
+        group = _group(state, request.group_id)
+        response = group_pb2.GetGroupResponse(header=self._header(), group=group)
+        if group.broadcast and not _is_subscriber(state, group):
+            response.pending_posts.extend(_pending_posts(state, group.group_id))
+        return response
 
     async def ListGroupMembers(
         self, request: group_pb2.ListGroupMembersRequest, _context: Context
@@ -41,7 +45,8 @@ class GroupServicer(UserService):
         page = Page(request, "ListGroupMembers", request.group_id)
         state = await self._fresh(request.consistency, request.min_revision, page.revision)
         self._check_member(request.group_id)
-        _group(state, request.group_id)
+        if _is_subscriber(state, _group(state, request.group_id)):
+            raise RequestError.of(Reason.NOT_ADMIN)
         header = self._header()
         members, token = page.take(
             group_rows.members(state, request.group_id, page.after_id),
@@ -81,6 +86,21 @@ def _group(state: StateReader, group_id: str) -> group_pb2.Group:
     if group is None:
         raise RequestError.of(Reason.GROUP_NOT_FOUND)
     return group
+
+
+def _is_subscriber(state: StateReader, group: group_pb2.Group) -> bool:
+    """Returns whether the group is a channel, and the caller an end user who is not one of its admins."""
+    if not group.broadcast or not (call := CALL.get()).is_end_user:
+        return False
+    return state.get(channel_rows.admin_key(group.group_id, cast(Member, call.permissions).user_id)) is None
+
+
+def _pending_posts(state: StateReader, group_id: str) -> Iterator[group_pb2.PendingPost]:
+    reached = channel_rows.find(state, group_id).reached
+    for _, effect in channel_rows.broadcasts(state, group_id):
+        if effect.message:
+            yield group_pb2.PendingPost(revision=effect.revision, reached_members=reached)
+        reached = 0  # only the oldest broadcast has begun
 
 
 def _of_user(

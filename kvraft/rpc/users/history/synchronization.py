@@ -414,9 +414,15 @@ def _add_markers(change: ConversationChange, conversation: Conversation, user_id
             marker.user_id, marker.read_revision = reader_id, revision
 
 
+def _has_delays(conversation: Conversation) -> bool:
+    """Returns whether an entry can arrive after a cursor that is above its revision, as one from another cell
+    or a channel's post does."""
+    return conversation.view.active_revision > 0 or placement.table(conversation.state) is not None
+
+
 def _appended_after(state: history_reads.Metered, conversation: Conversation, since: Position) -> int:
     """Returns a revision below all entries that have arrived since a position, except for the late ones."""
-    if placement.table(state) is None:
+    if not _has_delays(conversation):
         return since.revision
     for entry in islice(conversation.entries(0, since.revision, reverse=True), _RECENT_ENTRIES_MAX):
         state.count_entries(1)
@@ -430,8 +436,7 @@ def _add_changed_entries(
 ) -> bool:
     """Adds the appended and the revised entries. If they do not fit into one change, adds none and returns
     False."""
-    # An entry from another cell has that cell's revision, which may be below the cursor.
-    is_sharded = placement.table(conversation.state) is not None
+    has_delays = _has_delays(conversation)
     first_ms = since.clock_ms - journal.LATE_MS
     appended: set[int] = set()
 
@@ -439,7 +444,7 @@ def _add_changed_entries(
         """Yields the appended entries, newest first. A late one from another cell is found by its time."""
         if conversation.view.listed_revision() <= since.revision:
             return
-        for entry in conversation.entries(0 if is_sharded else since.revision, reverse=True):
+        for entry in conversation.entries(0 if has_delays else since.revision, reverse=True):
             if (
                 entry.revision <= since.revision
                 and entry.accept_ms < first_ms
@@ -488,6 +493,8 @@ def _add_group(state: StateReader, user_id: str, change: ConversationChange, una
             admins_only=group.admins_only,
             disappear_after=group.disappear_after if group.HasField("disappear_after") else None,
             role=GroupRole.Name(member.role),
+            broadcast=group.broadcast,
+            open=group.open,
         )
         change.group.CopyFrom(summary)
         markers, lacks_markers = history_reads.unblocked(user_id, change.read_markers[:], state, unavailable)

@@ -89,7 +89,7 @@ def _allowed(is_read: bool, *_registered: int) -> set[tuple[str, str]]:
     """Effects may touch other owners, and a command that declares foreign reads may read them. Returns the
     module and name of each such function, because mutants replace its code."""
     allowed = [kind.handler for kind in effects._KINDS.values()]
-    allowed.append(fanout._receive_in_steps)  # its handler returns these steps
+    allowed.append(fanout.receive_in_steps)  # its handler returns these steps
     allowed.append(recording._append)  # a partition has the first slot of its shard
     if is_read:
         allowed += [each.handler for each in COMMANDS.values() if each.reads]

@@ -14,7 +14,7 @@ from kvraft.internal.v1 import command_pb2
 from kvraft.machine.results import Failed, ListResult, UserDataResult
 from kvraft.machine.users.core import group_rows, keys
 from kvraft.machine.users.core.rows import find_user
-from kvraft.machine.users.groups import departures, group_commands, memberships
+from kvraft.machine.users.groups import departures, memberships
 from kvraft.v1 import admin_pb2, group_pb2, session_pb2
 from tests.unit.machine.users.message_store import MessageStore
 from tests.unit.machine.users.user_store import START_MS, TERM, UserStore
@@ -198,7 +198,7 @@ def test_only_admins_add_members(store: GroupStore) -> None:
 
 
 def test_adding_members_is_all_or_nothing(store: GroupStore, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(group_commands, "MEMBERS_MAX", 3)
+    monkeypatch.setattr(group_rows, "MEMBERS_MAX", 3)
     store.create("ada", "bob")
 
     assert store.refused("add_group_members", addition("cyd", "eve")) == Reason.GROUP_FULL

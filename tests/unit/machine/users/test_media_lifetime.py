@@ -83,6 +83,21 @@ def test_file_expires_with_the_groups_retention(store: Store) -> None:
     assert store.is_gone()
 
 
+def test_a_channels_file_is_for_later_members_too_but_not_for_blockers(store: Store) -> None:
+    group = {"group_id": "g", "broadcast": True}
+    store.do("create_group", group_pb2.CreateGroupRequest(group=group, owner_id="ada", member_ids=["bob"]))
+    store.block("bob", "ada", groups=True)
+    store.send(group_id="g", media=REF, keep_history=True, ttl={"seconds": 60})
+    assert store.readers() == {"ada"}
+    store.do("add_group_members", group_pb2.AddGroupMembersRequest(group_id="g", user_ids=["cy"]))
+    assert store.readers() == {"ada", "cy"}
+    store.shorten_group()
+    store.wait(59_000)
+    assert not store.is_gone()  # a queue may still have the post
+    store.wait(1_000)
+    assert store.is_gone()
+
+
 def test_a_backlog_does_not_keep_a_file_beyond_a_groups_retention(store: Store) -> None:
     store.create_brief_group("bob")
     for _ in range(40):

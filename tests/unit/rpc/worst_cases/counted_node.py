@@ -72,6 +72,9 @@ class CountedNode(FakeNode):
         self._is_idle.set()
         self.lead()
 
+    def start_broadcasts(self) -> None:
+        """Each command is followed by a check for what is due."""
+
     def saved(self) -> MemoryEngine:
         """Returns an engine with the current state. The node must not be used afterward."""
         self.store.flush_now()
