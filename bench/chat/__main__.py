@@ -21,12 +21,13 @@ from bench.chat.offline import DEEP_QUEUE_MESSAGES
 from bench.chat.report import Result
 from bench.chat.scenarios import SCENARIOS, Options, Round
 from bench.load import machine
-from kvraft.api.limits import MEMBERS_MAX
+from kvraft.api.limits import CHANNEL_MEMBERS_MAX, MEMBERS_MAX
 from kvraft.local.child_nodes import TemporaryDirectory
 from kvraft.process import descriptors
 
 _COUNT = click.IntRange(1)
 _USERS = click.IntRange(3)
+_CHANNEL_SIZE = click.IntRange(2, CHANNEL_MEMBERS_MAX)
 _POSITIVE = click.FloatRange(0, min_open=True)
 
 
@@ -65,7 +66,7 @@ def _rounds(name: str, rounds: int, contenders: Sequence[Contender], options: Op
     multiple=True,
     default=("saturation", "realistic", "fan-out", "idle"),
     type=click.Choice(list(SCENARIOS)),
-    help="Scenario to run. Only kvraft takes part in offline and reconnect.",
+    help="Scenario to run. Only kvraft takes part in offline, offline-channel and reconnect.",
 )
 @click.option(
     "--contender",
@@ -105,6 +106,14 @@ def _rounds(name: str, rounds: int, contenders: Sequence[Contender], options: Op
     default=(250, 500, 1_000),
     type=click.IntRange(2, MEMBERS_MAX),
     help="fan-out: size of a group, including the sender.",
+)
+@click.option("--online-subscribers", default=10_000, type=_CHANNEL_SIZE, help="channel: its size.")
+@click.option(
+    "--offline-subscribers",
+    multiple=True,
+    default=(10_000, CHANNEL_MEMBERS_MAX),
+    type=_CHANNEL_SIZE,
+    help="offline-channel: its sizes.",
 )
 @click.option("--idle-devices", default=(500, 2_000), type=(_COUNT, _COUNT), help="idle: two device counts.")
 @click.option("--idle-seconds", default=45.0, type=_POSITIVE, help="idle: measured time at each count.")

@@ -54,6 +54,10 @@ class Cluster:
         self._auth.provision(endpoints_of(nodes.cells[0]), timeout_s=START_S)
 
     @property
+    def pids(self) -> Sequence[int]:
+        return self._nodes.pids
+
+    @property
     def _tls_flags(self) -> list[str]:
         files = {"ca": self._tls.ca_file, "cert": self._tls.cert_file, "key": self._tls.key_file}
         return [f"--{name}-file={path}" for name, path in files.items()]

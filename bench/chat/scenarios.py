@@ -7,21 +7,24 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass
 from functools import partial
+from itertools import pairwise
 from pathlib import Path
-from statistics import median
+from statistics import median, quantiles
 
 import click
 
-from bench.chat import generator, kvraft, offline
+from bench.chat import channel, generator, kvraft, offline
 from bench.chat.contenders import Contender
 from bench.chat.generator import Generator, Report
 from bench.chat.servers import CpuMeter, Servers
-from bench.processes import family, kill
+from bench.processes import cpu_seconds, family, kill
 
 FLUSH_S = 2.5
 """Covers kvraft's flush interval, so that deferred work is charged to its cause."""
 FAN_OUT_DELIVERIES = 3_000
 """Of all measured messages to one group. With fewer, the idle CPU use would blur the result."""
+CHANNEL_POSTS = 3
+"""Measured in each case."""
 POLL_S = 0.2
 
 Figures = dict[str, float]
@@ -42,6 +45,8 @@ class Options:
     pids: bool
     waiting: int
     members: Sequence[int]
+    online_subscribers: int
+    offline_subscribers: Sequence[int]
     idle_devices: tuple[int, int]
     idle_seconds: float
     reconnecting: int
@@ -181,6 +186,59 @@ def fan_out(run: Round) -> Cases:
             yield f"{members:,} members", figures | _verdict(load)
 
 
+def online_channel(run: Round) -> Cases:
+    """One post to a channel whose members are online, and only acknowledge it."""
+    members = run.options.online_subscribers
+    with run.started(members) as (servers, load):
+        load.do("connect", users=members)
+        load.do("channel", users=members)
+        load.do("broadcast")  # warm-up
+        time.sleep(2 * FLUSH_S)  # until the connections of the login's REST calls are closed
+        idle = run.idle_cores(servers)
+        run.announce(servers, load)
+        meter, reports = CpuMeter(servers.pids), []
+        for _ in range(CHANNEL_POSTS):
+            load.do("reset")
+            reports.append(load.do("broadcast"))
+            time.sleep(FLUSH_S)
+        each_ms = meter.elapsed_s / CHANNEL_POSTS * 1e3
+        figures = _cpu(
+            servers, {pid: (now - idle[pid]) * each_ms for pid, now in meter.cores().items()}, "ms"
+        )
+        figures["all delivered, ms"] = median(each.completed.max_ms for each in reports)
+        yield f"{members:,} members", figures | _verdict(load)
+
+
+def offline_channel(run: Round) -> Cases:
+    """Posts to a channel whose members are offline: alone for the CPU time, and then among other sends."""
+    sizes = sorted(run.options.offline_subscribers)
+    users = generator.user_ids(sizes[-1] - 1)
+    with kvraft.cluster(run.directory, program=run.contender.kvraft) as cluster:
+        cluster.run(channel.create)
+        for before, size in pairwise([1, *sizes]):
+            added = users[before - 1 : size - 1]
+            cluster.run(partial(channel.subscribe, users=added))
+            time.sleep(FLUSH_S)
+            alone, among_others = ([channel.Post() for _ in range(CHANNEL_POSTS)] for _ in range(2))
+            before_s = sum(map(cpu_seconds, cluster.pids))
+            for each in alone:
+                cluster.run(partial(channel.post, times=each, with_others=False))
+            time.sleep(FLUSH_S)
+            cpu_s = (sum(map(cpu_seconds, cluster.pids)) - before_s) / len(cluster.pids) / CHANNEL_POSTS
+            for each in among_others:
+                cluster.run(partial(channel.post, times=each, with_others=True))
+            cluster.run(partial(channel.verify, users=added[::100], posts=2 * CHANNEL_POSTS))
+            sends_s = [send_s for each in among_others for send_s in each.other_sends_s]
+            figures = {
+                "confirmed, ms": median(each.confirmed_s for each in among_others) * 1e3,
+                "all queued, ms": median(each.queued_s for each in among_others) * 1e3,
+                "p99 of other sends, ms": quantiles(sends_s, n=100, method="inclusive")[-1] * 1e3,
+                "node, ms": cpu_s * 1e3,
+                "per member, µs": cpu_s / size * 1e6,
+            }
+            yield f"{size:,} members", figures
+
+
 def idle(run: Round) -> Cases:
     """Connected devices without messages. The cost of a device is the slope between two counts."""
     few, many = sorted(run.options.idle_devices)
@@ -291,6 +349,10 @@ SCENARIOS = {
     ),
     "offline": Scenario(offline_devices, 5, _KVRAFT, ("total, µs", "leader, µs", "messages/s")),
     "fan-out": Scenario(fan_out, 1, (*_KVRAFT, "centrifugo"), ("total, ms", "all receipts, ms")),
+    "channel": Scenario(
+        online_channel, 1, ("kvraft-device", "centrifugo"), ("total, ms", "all delivered, ms")
+    ),
+    "offline-channel": Scenario(offline_channel, 1, ("kvraft-device",)),
     "idle": Scenario(idle, 1, (*_KVRAFT, "centrifugo"), ("memory, KiB",)),
     "reconnect": Scenario(reconnect, 1, _KVRAFT),
 }

@@ -89,10 +89,18 @@ func (d *protocolDevice) join(ctx context.Context, group string, members []*user
 	if d.user != members[0] {
 		return nil
 	}
-	return d.call(ctx, "CreateGroup", &kvraftv1.CreateGroupRequest{
-		Group: &kvraftv1.Group{GroupId: group}, OwnerId: d.id, MemberIds: idsOf(members[1:]),
+	const atOnce = 1_000
+	first := min(atOnce, len(members))
+	err := d.call(ctx, "CreateGroup", &kvraftv1.CreateGroupRequest{
+		Group:   &kvraftv1.Group{GroupId: group, Broadcast: d.workload.isChannel},
+		OwnerId: d.id, MemberIds: idsOf(members[1:first]),
 		RequestId: &kvraftv1.RequestId{IdempotencyKey: []byte("create-" + group)},
 	})
+	for ; err == nil && first < len(members); first += atOnce {
+		added := idsOf(members[first:min(first+atOnce, len(members))])
+		err = d.call(ctx, "AddGroupMembers", &kvraftv1.AddGroupMembersRequest{GroupId: group, UserIds: added})
+	}
+	return err
 }
 
 func (d *protocolDevice) call(ctx context.Context, method string, request proto.Message) error {

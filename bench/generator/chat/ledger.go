@@ -20,6 +20,8 @@ type message struct {
 	// Empty for a direct message, which has one recipient.
 	group      string
 	recipients []*user
+	// A channel's post has no read markers or receipts.
+	isPost bool
 	// Starts with the number.
 	payload []byte
 	// Latencies are measured from this time.
@@ -120,6 +122,9 @@ func (l *ledger) expect(m *message) {
 	l.mutex.Lock()
 	defer l.mutex.Unlock()
 	m.stepsLeft, m.complete = 1+3*len(m.recipients), make(chan struct{})
+	if m.isPost {
+		m.stepsLeft = 1 + len(m.recipients)
+	}
 	for _, recipient := range m.recipients {
 		l.inFlight[[2]string{m.sender.id, recipient.id}] = &progress{message: m}
 		if m.burst.defers(recipient, m) {
@@ -206,6 +211,9 @@ func (l *ledger) arrived(userID string, d delivery) *message {
 		l.violation(&l.verdict.Unexpected, "unexpected payload: %v at %s", d, userID)
 	}
 	p.isDelivered, p.position = true, d.position
+	if p.message.isPost {
+		delete(l.inFlight, pair)
+	}
 	p.message.step()
 	return p.message
 }

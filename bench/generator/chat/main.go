@@ -49,6 +49,7 @@ type command struct {
 	//   - "run" runs the load for Count messages.
 	//   - "stop" stops it and waits for the messages in flight.
 	//   - "group" creates a group of the first Users users.
+	//   - "channel" creates a channel of them, whose posts are complete once they are delivered.
 	//   - "teams" puts each connected user into a group of 10, for a mixed or realistic load.
 	//   - "broadcast" sends one message to the newest group and waits until all members have read it.
 	//   - "reset" starts a new measurement interval.
@@ -125,7 +126,8 @@ func (w *workload) execute(c command) error {
 		return w.createTeams()
 	case "stop":
 		w.stop()
-	case "group":
+	case "group", "channel":
+		w.isChannel = c.Do == "channel"
 		return w.createGroup(c.Users)
 	case "broadcast":
 		return w.broadcast()

@@ -154,6 +154,9 @@ func (u *user) deliver(d delivery) {
 		return
 	}
 	u.workload.meter.delivered(time.Since(m.due))
+	if m.isPost {
+		return
+	}
 	read := m.burst.take(u, unread{d, m})
 	if read == nil {
 		return

@@ -44,8 +44,9 @@ type workload struct {
 	numbers  atomic.Uint64
 
 	// The newest group.
-	group   string
-	members []*user
+	group     string
+	members   []*user
+	isChannel bool
 
 	mixed
 	isRealistic bool
@@ -121,7 +122,7 @@ func (w *workload) prepare(users []*user, step func(context.Context, *user) erro
 
 // Exchange sends a message and waits until it is complete or the context ends.
 func (w *workload) exchange(ctx context.Context, due time.Time, sender *user, group string, recipients ...*user) {
-	w.complete(&message{ctx: ctx, due: due, sender: sender, group: group, recipients: recipients})
+	w.complete(&message{ctx: ctx, due: due, sender: sender, group: group, recipients: recipients, isPost: group != "" && w.isChannel})
 }
 
 func (w *workload) complete(m *message) {
