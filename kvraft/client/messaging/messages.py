@@ -10,6 +10,7 @@ from functools import partial
 from kvraft.api.limits import LEASE_TTL_MS_MAX, LEASE_TTL_MS_MIN
 from kvraft.api.reasons import Reason
 from kvraft.client.arguments import check_number, checked, ignores_removed
+from kvraft.client.cluster import require_level
 from kvraft.client.consistency import LINEARIZABLE, Consistency, consistency_fields
 from kvraft.client.errors import (
     KvraftError,
@@ -58,6 +59,7 @@ from kvraft.client.wire.pipeline import Pipeline
 from kvraft.client.wire.status import doubt_results, error_of_batch, in_doubt
 from kvraft.v1 import common_pb2, message_pb2, pipeline_pb2
 
+_BOUNDED_PURGES_LEVEL = 9
 _SERVICE = "/kvraft.v1.MessageService/"
 _SEND = Method(_SERVICE + "SendMessage", message_pb2.SendMessageResponse.FromString)
 _BATCH = Method(_SERVICE + "BatchSendMessages", message_pb2.BatchSendMessagesResponse.FromString)
@@ -461,6 +463,9 @@ class Messages:
         keeps those that have arrived since."""
         request = message_pb2.PurgeQueueRequest(user_id=user_id, device_id=device_id)
         if seen is not None:
+            await require_level(
+                self._failover, _BOUNDED_PURGES_LEVEL, "a purge that keeps later messages needs"
+            )
             request.before_seq, request.through_revision = seen.queue.next_seq, seen.header.revision
         header, response = await write(self._pipeline, "purge_queue", request)
         return PurgeQueueResult.of(response, header)

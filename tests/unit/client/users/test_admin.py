@@ -16,6 +16,7 @@ from kvraft.client import (
     Client,
     ContactUpdate,
     Erasure,
+    FailedPrecondition,
     Finding,
     KvraftError,
     NotFound,
@@ -25,6 +26,7 @@ from kvraft.client import (
 from kvraft.machine.users.core import keys
 from kvraft.node.disk.erasures import ErasureProgress
 from kvraft.rpc.users.admin import export
+from kvraft.rpc.validation import feature_level
 from tests.docs.blocks import ROOT
 from tests.support.fakes.one_node import OneNode, one_node
 
@@ -73,6 +75,22 @@ def test_user_export_and_erasure_are_audited() -> None:
         assert page.next_page_token
         actions = [each.action async for each in client.admin.all_audit_entries()]
         assert actions == [AuditAction.ERASE_USER, AuditAction.EXPORT_USER]
+
+    with_client(scenario)
+
+
+def test_a_bounded_purge_is_not_sent_to_a_node_that_would_purge_everything(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    async def scenario(served: OneNode, client: Client) -> None:
+        seen = await client.messages.queue("alice", "phone")
+        await client.messages.send("alice", to="alice", text="later")
+        served.node.told.feature_level = served.node.machine_level = 8
+        monkeypatch.setattr(feature_level, "require", lambda *_: None)  # 0.9.0 does not know the bounds
+        with pytest.raises(FailedPrecondition, match="keeps later messages") as refusal:
+            await client.messages.purge("alice", "phone", seen=seen)
+        assert refusal.value.applied == "no"
+        assert (await client.messages.queue("alice", "phone")).queue.live == 1
 
     with_client(scenario)
 
