@@ -28,6 +28,8 @@ class Plan:
     """The text that the user must type to confirm, if any."""
     difference: Sequence[str] = ()
     """The lines of a unified diff."""
+    size_bytes: int = 0
+    """The memory of the parts that can be large, including what `apply` refers to."""
 
 
 class PartlyAppliedError(Exception):

@@ -23,10 +23,10 @@ from kvraft.console.table import Action
 LIFETIME_S = 8 * 3_600.0
 BYTES_MAX = 64 << 20
 _BYTES_PER_PREVIEW = 32 << 10
-"""An allowance for the plan."""
+"""An allowance for a plan's small parts."""
 _NOT_APPLIED = "The action was not applied."
 _CHANGED = f"{_NOT_APPLIED} Its target has changed since the preview. Review it again."
-_USED = "This confirmation was not applied: it was already used, or has expired. Review the action again."
+_USED = "This confirmation was already used or has expired, so it was not applied now. Review the action."
 
 Authenticate = Callable[[], Awaitable[PageRequest]]
 
@@ -47,6 +47,8 @@ class Preview:
     plan: Plan | None = None
     confirmation: str = ""
     """The secret that applies the plan; empty once it is used up."""
+    used_confirmation: str = ""
+    """The secret of the latest submission, if that has tried to apply the plan."""
     is_superseded: bool = False
     """Whether another preview of the same target was confirmed since the latest submission began."""
     done: str = ""
@@ -63,8 +65,9 @@ class Preview:
 
     @property
     def size_bytes(self) -> int:
-        """An estimate. A plan holds a value again, as bytes and as a diff."""
-        return _BYTES_PER_PREVIEW + 3 * sum(len(name) + len(value) for name, value in self.form.items())
+        """An estimate. The request and the plan each hold the URL and the form again."""
+        input_bytes = len(self.target) + sum(len(name) + len(value) for name, value in self.form.items())
+        return _BYTES_PER_PREVIEW + 3 * input_bytes + (self.plan.size_bytes if self.plan else 0)
 
     def refuse(self, problem: str, status: int = 409) -> None:
         self.problem, self.status = problem, status
@@ -89,7 +92,7 @@ class Previews:
         return preview
 
     def store(self, preview: Preview) -> Preview:
-        """Adds a preview, or accounts for its new form. Those of unauthenticated browsers make room first."""
+        """Adds a preview, or accounts for its new size. Those of unauthenticated browsers make room first."""
         self._previews.pop(preview.id, None)
         excess_bytes = sum(each.size_bytes for each in (preview, *self._previews.values())) - BYTES_MAX
         for other in sorted(self._previews.values(), key=lambda each: each.request is not None):
@@ -111,9 +114,12 @@ class Previews:
     async def submit(
         self, preview: Preview, action: Action, form: Mapping[str, str], authenticate: Authenticate
     ) -> None:
-        """Handles a form: applies the plan that it confirms, or else builds a new one. A second submission
-        during the first, such as a double click, only waits."""
-        if not preview.done and (preview.work is None or preview.work.done()):
+        """Handles a form: applies the plan that it confirms, or else builds a new one. A second submission,
+        such as a double click, only waits for the outcome of the first."""
+        is_repeated = (
+            bool(preview.used_confirmation) and form.get("confirmation") == preview.used_confirmation
+        )
+        if not (preview.done or is_repeated) and (preview.work is None or preview.work.done()):
             preview.work = asyncio.create_task(self._submit(preview, action, form, authenticate))
         await settled(preview)
 
@@ -125,7 +131,8 @@ class Previews:
         is_edited = any(form.get(name, "") != preview.form.get(name, "") for name in action.fields)
         previewed, previewing = preview.plan, preview.request
         preview.form = {name: form[name] for name in (*action.fields, *action.inputs) if name in form}
-        preview.confirmation, preview.needs_login, preview.is_superseded = "", False, False
+        preview.confirmation = preview.used_confirmation = ""
+        preview.needs_login = preview.is_superseded = False
         preview.problem, preview.status, preview.submit_time = "", 200, datetime.now(UTC)
         self.store(preview)
         try:
@@ -137,6 +144,7 @@ class Previews:
             preview.fail(error, _NOT_APPLIED if given else "")
             return
         preview.confirmation = secrets.token_urlsafe()
+        self.store(preview)
         if not given or (is_valid and is_edited):
             preview.problem = "Review the edited input, and confirm again." if given else ""
         elif not is_valid or previewed is None or previewing is None:
@@ -147,6 +155,7 @@ class Previews:
             preview.refuse(f"{_NOT_APPLIED} The confirmation text does not match.")
         else:
             previewing.update(preview.form)
+            preview.used_confirmation = given
             await self._apply(preview, previewed)
 
     async def _apply(self, preview: Preview, plan: Plan) -> None:

@@ -6,6 +6,7 @@ from collections.abc import AsyncIterator, Mapping, Sequence
 from dataclasses import dataclass
 from functools import partial
 from itertools import groupby, pairwise
+from sys import getsizeof
 
 from starlette.exceptions import HTTPException
 
@@ -192,13 +193,14 @@ async def put_key(request: PageRequest) -> Plan:
         raise ValueError(f"the value has {len(value):,} bytes; the limit is {VALUE_BYTES_MAX:,}")
     kv = (await request.client.kv.get(name, owner=owner)).kv
     revision, before = (0, b"") if kv is None else (kv.mod_revision, kv.value)
-    has_ttl = bool(kv and kv.expire_time)
+    has_ttl, lease_id = bool(kv and kv.expire_time), kv.lease_id if kv else 0
+    difference = await off_loop(value_difference, before, value, form)
     effects = [
         f"Value size: {len(before):,} bytes before, {len(value):,} after."
         if kv
         else f"The key will be created with a value of {len(value):,} bytes, and will not expire."
     ]
-    if kv and (has_ttl or kv.lease_id):
+    if has_ttl or lease_id:
         effects.append(f"The key keeps its {'expiry time' if has_ttl else 'lease'}.")
     warning = ""
     if request.number("revision") != revision:
@@ -211,7 +213,7 @@ async def put_key(request: PageRequest) -> Plan:
             name,
             value,
             expected_revision=revision,
-            lease_id=kv.lease_id if kv else 0,
+            lease_id=lease_id,
             keep_expiry=has_ttl,
             owner=owner,
         )
@@ -224,7 +226,8 @@ async def put_key(request: PageRequest) -> Plan:
         apply=apply,
         back=link("/key", owner=owner, key=name),
         state=(revision, has_ttl),
-        difference=await off_loop(value_difference, before, value, form),
+        difference=difference,
+        size_bytes=sum(map(getsizeof, difference)),
     )
 
 
@@ -235,9 +238,9 @@ async def delete_key(request: PageRequest) -> Plan:
     kv = (await request.client.kv.get(name, owner=owner)).kv
     if kv is None:
         raise HTTPException(404, "key not found")
+    is_same = Compare.mod_revision(name) == kv.mod_revision
 
     async def apply() -> str | None:
-        is_same = Compare.mod_revision(name) == kv.mod_revision
         done = await request.client.kv.txn(compare=[is_same], success=[Delete(name)], owner=owner, audit=True)
         return "The key was deleted." if done.succeeded else None
 

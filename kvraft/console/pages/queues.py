@@ -160,4 +160,5 @@ async def redrive_dead_letters(request: PageRequest) -> Plan:
         apply=apply,
         back=link("/queue", user=user, device=device.device_id),
         state=device.create_revision,
+        size_bytes=40 * sum(map(len, pages)),  # an integer and its place in a list
     )

@@ -211,7 +211,8 @@ async def erase_user(request: PageRequest) -> Plan:
         title=f"Erase {printable(name)}",
         effects=(
             f"{len(devices.devices)} devices, {waiting:,} queued messages, and all contacts, blocks, "
-            "group memberships, conversation history and media files will be deleted permanently.",
+            "group memberships, conversation history, media files and owned keys will be deleted "
+            "permanently.",
             "That includes data which arrives before you confirm. Messages that this user sent to others are "
             "kept.",
         ),
