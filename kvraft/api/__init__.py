@@ -10,6 +10,7 @@ Modules:
     reason_rows     the columns of that table
     removed         the names of settings that no longer exist
     upgrades        which clusters have a rolling upgrade
+    audit_chains    the hash chain of an audit entry
     shards          the shard of a user or group
     shard_ranges    sets of shards as text
     errors          the exception for a failed request

@@ -19,7 +19,7 @@ from hashlib import sha256
 from pathlib import Path
 from typing import IO, Any
 
-from kvraft.api import text_files
+from kvraft.api import audit_chains, text_files
 from kvraft.backup.errors import BackupError
 from kvraft.v1.admin_pb2 import AuditEntry
 
@@ -49,6 +49,7 @@ class Line:
     """`line` and `lines`."""
     deployment_id: int = 0
     """In an erasure list, which a rehearsal may share with its original; 0 if it is unknown."""
+    chain: tuple[str, str] = audit_chains.MAIN
 
 
 def numbered(entries: Sequence[Mapping[str, Any]]) -> list[dict[str, Any]]:
@@ -59,7 +60,7 @@ def numbered(entries: Sequence[Mapping[str, Any]]) -> list[dict[str, Any]]:
 
 
 def nothing_after(newest: Mapping[str, Any]) -> dict[str, Any]:
-    """Returns the JSON object that stands for no entries after this one."""
+    """Returns the JSON object that stands for no entries of the main chain after this one."""
     position = {name: newest[name] for name in ("cell_id", "revision", "time") if name in newest}
     return {**_NO_ENTRY, **position, "previous_sha256": newest["sha256"]}
 
@@ -103,6 +104,9 @@ def _parse(fields: dict[str, Any]) -> Line:
         sha256=bytes.fromhex(fields["sha256"]) if is_chained else b"",
         position=(_number(fields["line"]), _number(fields["lines"])) if is_numbered else None,
         deployment_id=int(fields.get("deployment_id", "0"), 16),
+        chain=audit_chains.chain_of(fields["action"], fields["principal"], fields["subject"])
+        if is_chained
+        else audit_chains.MAIN,
     )
     if line.action == ERASURE and len(line.user_id_sha256) != sha256().digest_size:
         raise _ModifiedError
@@ -178,10 +182,10 @@ def _check_runs(file: Path, lines: Sequence[tuple[int, Line]]) -> None:
 
 
 def _check_chains(file: Path, lines: Sequence[tuple[int, Line]]) -> None:
-    """An appended export may repeat entries, but must not skip any."""
+    """An appended export may repeat entries, but must not skip any of the main chain."""
     hashes, revisions = {b""}, dict[int, int]()
     for number, line in lines:
-        if line.sha256:
+        if line.sha256 and line.chain == audit_chains.MAIN:
             is_later = line.revision > revisions.get(line.cell_id or 0, line.revision)
             if is_later and line.previous_sha256 not in hashes:
                 raise BackupError(f"entries are missing before line {number} of {file}")

@@ -21,6 +21,7 @@ from collections.abc import Callable, Iterable, Sequence
 from datetime import UTC, datetime
 from pathlib import Path
 
+from kvraft.api.audit_chains import MAIN
 from kvraft.backup import audit_files
 from kvraft.backup.audit_files import ERASURE
 from kvraft.backup.errors import BackupError
@@ -152,10 +153,15 @@ def _follows(line: audit_files.Line, backup: Backup) -> bool:
 
 
 def check_continuous(files: Sequence[Path], backup: Backup, hashes_in: Callable[[int], set[bytes]]) -> None:
-    """Checks files that `erased_after` has accepted: each exported entry that follows the backup must have
-    its predecessor in one of them or in the backup. `hashes_in` returns the hashes of a cell's audit entries
-    in the backup. Raises BackupError, OSError."""
-    lines = [(file, *each) for file in files for each in audit_files.intact(file)[0]]
+    """Checks files that `erased_after` has accepted: each entry of the main chain that follows the backup
+    must have its predecessor in one of them or in the backup. `hashes_in` returns the hashes of a cell's
+    audit entries in the backup. Raises BackupError, OSError."""
+    lines = [
+        (file, number, line)
+        for file in files
+        for number, line in audit_files.intact(file)[0]
+        if line.chain == MAIN
+    ]
     known = {b"", *(line.sha256 for _, _, line in lines)}
     exports = {file for file, _, line in lines if line.sha256 or line.previous_sha256}
     # A list has no gaps.

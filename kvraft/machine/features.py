@@ -214,7 +214,7 @@ BUDGETS = 9
 JOB_QUEUES = 9
 """Workers can lease messages, and a service's jobs have their own limit."""
 AUDITED_DELETIONS = 9
-"""The audit log records an administrator's deletion of data, and the end of a session or lease."""
+"""The audit log records deletions of data, logouts and revocations of leases."""
 BOUNDED_PURGES = 9
 """A purge can spare the messages that arrived after its caller read the queue."""
 CHANNELS = 9

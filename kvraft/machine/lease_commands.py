@@ -78,8 +78,7 @@ def revoke(space: UserSpace, command: command_pb2.RevokeLeaseCommand) -> Generat
     # The lookup precedes any change, because a command can begin to pause only before its first.
     yield (announced := work.ahead_for_queues(len(doomed)))
     deleted = yield from _end(space, lease, doomed, has_more, announced=announced)
-    key_count = sum(isinstance(each, bytes) for each in doomed)
-    administration.record_revocation(space, command, key_count, len(doomed) - key_count)
+    administration.record_revocation(space, command.lease_id, doomed)
     return RevokeLeaseResult(deleted)
 
 

@@ -548,7 +548,7 @@ class Machine:
                 changed = not isinstance(result, Failed) and result.record is not None
             case "delete_range":
                 deletion = partial(kv.delete_range, space, command.delete_range, self._removed_max())
-                if command.delete_range.audit:
+                if command.delete_range.audit or self._caller.name:
                     deletion = partial(administration.with_entry, self._unowned(space), space, deletion)
                 return self._execute_in_steps(self._users(space), deletion())
             case "batch_write":

@@ -35,7 +35,7 @@ class SnapshotCheck:
                 self._revision, self._clock_ms = decode_memory(row)
             elif keys.ANSWERS[0] <= key < keys.ANSWERS[1]:
                 answer_of_row(row)
-            elif user_keys.AUDIT[0] <= key < user_keys.AUDIT[1]:
+            elif user_keys.AUDIT[0] <= key < user_keys.DELETIONS[1]:
                 audit.decode(row).time.ToMilliseconds()
         except (ValueError, struct.error, DecodeError, AssertionError, UnknownCommandError) as error:
             raise ValueError(f"row {key[:32].hex()} cannot be read: {error}") from error

@@ -420,16 +420,18 @@ class CheckStateResponse(_message.Message):
     def __init__(self, header: _Optional[_Union[_common_pb2.ResponseHeader, _Mapping]] = ..., findings: _Optional[_Iterable[_Union[CheckStateResponse.Finding, _Mapping]]] = ..., checked_rows: _Optional[int] = ..., total_rows: _Optional[int] = ..., done: _Optional[bool] = ...) -> None: ...
 
 class ListAuditEntriesRequest(_message.Message):
-    __slots__ = ("page_size", "page_token", "consistency", "min_revision")
+    __slots__ = ("page_size", "page_token", "consistency", "min_revision", "with_deletions")
     PAGE_SIZE_FIELD_NUMBER: _ClassVar[int]
     PAGE_TOKEN_FIELD_NUMBER: _ClassVar[int]
     CONSISTENCY_FIELD_NUMBER: _ClassVar[int]
     MIN_REVISION_FIELD_NUMBER: _ClassVar[int]
+    WITH_DELETIONS_FIELD_NUMBER: _ClassVar[int]
     page_size: int
     page_token: str
     consistency: _common_pb2.Consistency
     min_revision: int
-    def __init__(self, page_size: _Optional[int] = ..., page_token: _Optional[str] = ..., consistency: _Optional[_Union[_common_pb2.Consistency, str]] = ..., min_revision: _Optional[int] = ...) -> None: ...
+    with_deletions: bool
+    def __init__(self, page_size: _Optional[int] = ..., page_token: _Optional[str] = ..., consistency: _Optional[_Union[_common_pb2.Consistency, str]] = ..., min_revision: _Optional[int] = ..., with_deletions: _Optional[bool] = ...) -> None: ...
 
 class ListAuditEntriesResponse(_message.Message):
     __slots__ = ("header", "entries", "next_page_token")
@@ -461,6 +463,7 @@ class AuditEntry(_message.Message):
         ACTION_OPERATE: _ClassVar[AuditEntry.Action]
         ACTION_SUSPEND_USER: _ClassVar[AuditEntry.Action]
         ACTION_UPDATE_QUOTAS: _ClassVar[AuditEntry.Action]
+        ACTION_DELETE: _ClassVar[AuditEntry.Action]
     ACTION_UNSPECIFIED: AuditEntry.Action
     ACTION_EXPORT_USER: AuditEntry.Action
     ACTION_ERASE_USER: AuditEntry.Action
@@ -477,6 +480,7 @@ class AuditEntry(_message.Message):
     ACTION_OPERATE: AuditEntry.Action
     ACTION_SUSPEND_USER: AuditEntry.Action
     ACTION_UPDATE_QUOTAS: AuditEntry.Action
+    ACTION_DELETE: AuditEntry.Action
     REVISION_FIELD_NUMBER: _ClassVar[int]
     TIME_FIELD_NUMBER: _ClassVar[int]
     ACTION_FIELD_NUMBER: _ClassVar[int]

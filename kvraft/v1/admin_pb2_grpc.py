@@ -233,7 +233,7 @@ class AdminServiceServicer:
 
     def ListAuditEntries(self, request, context):
         """Lists audit log entries, newest first. The log records exports, erasures, auth changes, cluster
-        operations, and administrators' deletions and logouts.
+        operations, deletions and logouts.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')

@@ -17,7 +17,7 @@ from kvraft.v1 import common_pb2 as kvraft_dot_v1_dot_common__pb2
 from kvraft.v1 import operation_pb2 as kvraft_dot_v1_dot_operation__pb2
 
 
-DESCRIPTOR = _descriptors.add_file(b'\n\x15kvraft/v1/lease.proto\x12\tkvraft.v1\x1a\x16kvraft/v1/common.proto\x1a\x19kvraft/v1/operation.proto\"X\n\x05Lease\x12\x10\n\x08lease_id\x18\x01 \x01(\x04\x12\x0e\n\x06ttl_ms\x18\x02 \x01(\x04\x12\x14\n\x0cremaining_ms\x18\x03 \x01(\x04\x12\x17\n\x0f\x63reate_revision\x18\x04 \x01(\x04\"_\n\x11GrantLeaseRequest\x12\x0e\n\x06ttl_ms\x18\x01 \x01(\x04\x12\x10\n\x08lease_id\x18\x02 \x01(\x04\x12(\n\nrequest_id\x18\x03 \x01(\x0b\x32\x14.kvraft.v1.RequestId\"`\n\x12GrantLeaseResponse\x12)\n\x06header\x18\x01 \x01(\x0b\x32\x19.kvraft.v1.ResponseHeader\x12\x1f\n\x05lease\x18\x02 \x01(\x0b\x32\x10.kvraft.v1.Lease\")\n\x15KeepAliveLeaseRequest\x12\x10\n\x08lease_id\x18\x01 \x01(\x04\"S\n\x16KeepAliveLeaseResponse\x12)\n\x06header\x18\x01 \x01(\x0b\x32\x19.kvraft.v1.ResponseHeader\x12\x0e\n\x06ttl_ms\x18\x02 \x01(\x04\"2\n\x16KeepAliveLeasesRequest\x12\x18\n\tlease_ids\x18\x01 \x03(\x04\x42\x05\xe0\xbb\x18\xe8\x07\"\xaf\x01\n\x17KeepAliveLeasesResponse\x12)\n\x06header\x18\x01 \x01(\x0b\x32\x19.kvraft.v1.ResponseHeader\x12<\n\x08renewals\x18\x02 \x03(\x0b\x32*.kvraft.v1.KeepAliveLeasesResponse.Renewal\x1a+\n\x07Renewal\x12\x10\n\x08lease_id\x18\x01 \x01(\x04\x12\x0e\n\x06ttl_ms\x18\x02 \x01(\x04\"e\n\x12RevokeLeaseRequest\x12\x10\n\x08lease_id\x18\x01 \x01(\x04\x12(\n\nrequest_id\x18\x02 \x01(\x0b\x32\x14.kvraft.v1.RequestId\x12\x13\n\x05\x61udit\x18\x03 \x01(\x08\x42\x04\xd8\xbb\x18\t\"Q\n\x13RevokeLeaseResponse\x12)\n\x06header\x18\x01 \x01(\x0b\x32\x19.kvraft.v1.ResponseHeader\x12\x0f\n\x07\x64\x65leted\x18\x02 \x01(\r\"t\n\x0fGetLeaseRequest\x12\x10\n\x08lease_id\x18\x01 \x01(\x04\x12\x0c\n\x04keys\x18\x02 \x01(\x08\x12+\n\x0b\x63onsistency\x18\x03 \x01(\x0e\x32\x16.kvraft.v1.Consistency\x12\x14\n\x0cmin_revision\x18\x04 \x01(\x04\"\x7f\n\x10GetLeaseResponse\x12)\n\x06header\x18\x01 \x01(\x0b\x32\x19.kvraft.v1.ResponseHeader\x12\x1f\n\x05lease\x18\x02 \x01(\x0b\x32\x10.kvraft.v1.Lease\x12\x0c\n\x04keys\x18\x03 \x03(\x0c\x12\x11\n\tmore_keys\x18\x04 \x01(\x08\"}\n\x11ListLeasesRequest\x12\x11\n\tpage_size\x18\x01 \x01(\r\x12\x12\n\npage_token\x18\x02 \x01(\t\x12+\n\x0b\x63onsistency\x18\x03 \x01(\x0e\x32\x16.kvraft.v1.Consistency\x12\x14\n\x0cmin_revision\x18\x04 \x01(\x04\"z\n\x12ListLeasesResponse\x12)\n\x06header\x18\x01 \x01(\x0b\x32\x19.kvraft.v1.ResponseHeader\x12 \n\x06leases\x18\x02 \x03(\x0b\x32\x10.kvraft.v1.Lease\x12\x17\n\x0fnext_page_token\x18\x03 \x01(\t2\xe5\x04\n\x0cLeaseService\x12]\n\nGrantLease\x12\x1c.kvraft.v1.GrantLeaseRequest\x1a\x1d.kvraft.v1.GrantLeaseResponse\"\x12\xaa\xbb\x18\x0e\n\x08lease_id\x18\x02 \x01\x12l\n\x0eKeepAliveLease\x12 .kvraft.v1.KeepAliveLeaseRequest\x1a!.kvraft.v1.KeepAliveLeaseResponse\"\x15\x90\x02\x02\xaa\xbb\x18\x0e\n\x08lease_id\x18\x02 \x02\x12t\n\x0fKeepAliveLeases\x12!.kvraft.v1.KeepAliveLeasesRequest\x1a\".kvraft.v1.KeepAliveLeasesResponse\"\x16\x90\x02\x02\xaa\xbb\x18\x0f\n\tlease_ids\x18\x02 \x02(\x01\x30\x01\x12`\n\x0bRevokeLease\x12\x1d.kvraft.v1.RevokeLeaseRequest\x1a\x1e.kvraft.v1.RevokeLeaseResponse\"\x12\xaa\xbb\x18\x0e\n\x08lease_id\x18\x02 \x02\x12X\n\x08GetLease\x12\x1a.kvraft.v1.GetLeaseRequest\x1a\x1b.kvraft.v1.GetLeaseResponse\"\x13\x90\x02\x01\xaa\xbb\x18\x0c\n\x08lease_id\x18\x01\x12V\n\nListLeases\x12\x1c.kvraft.v1.ListLeasesRequest\x1a\x1d.kvraft.v1.ListLeasesResponse\"\x0b\x90\x02\x01\xaa\xbb\x18\x04\x10\x01\x18\x01\x42\x33\n\rdev.kvraft.v1P\x01Z kvraft.dev/go/kvraft/v1;kvraftv1b\x06proto3')
+DESCRIPTOR = _descriptors.add_file(b'\n\x15kvraft/v1/lease.proto\x12\tkvraft.v1\x1a\x16kvraft/v1/common.proto\x1a\x19kvraft/v1/operation.proto\"X\n\x05Lease\x12\x10\n\x08lease_id\x18\x01 \x01(\x04\x12\x0e\n\x06ttl_ms\x18\x02 \x01(\x04\x12\x14\n\x0cremaining_ms\x18\x03 \x01(\x04\x12\x17\n\x0f\x63reate_revision\x18\x04 \x01(\x04\"_\n\x11GrantLeaseRequest\x12\x0e\n\x06ttl_ms\x18\x01 \x01(\x04\x12\x10\n\x08lease_id\x18\x02 \x01(\x04\x12(\n\nrequest_id\x18\x03 \x01(\x0b\x32\x14.kvraft.v1.RequestId\"`\n\x12GrantLeaseResponse\x12)\n\x06header\x18\x01 \x01(\x0b\x32\x19.kvraft.v1.ResponseHeader\x12\x1f\n\x05lease\x18\x02 \x01(\x0b\x32\x10.kvraft.v1.Lease\")\n\x15KeepAliveLeaseRequest\x12\x10\n\x08lease_id\x18\x01 \x01(\x04\"S\n\x16KeepAliveLeaseResponse\x12)\n\x06header\x18\x01 \x01(\x0b\x32\x19.kvraft.v1.ResponseHeader\x12\x0e\n\x06ttl_ms\x18\x02 \x01(\x04\"2\n\x16KeepAliveLeasesRequest\x12\x18\n\tlease_ids\x18\x01 \x03(\x04\x42\x05\xe0\xbb\x18\xe8\x07\"\xaf\x01\n\x17KeepAliveLeasesResponse\x12)\n\x06header\x18\x01 \x01(\x0b\x32\x19.kvraft.v1.ResponseHeader\x12<\n\x08renewals\x18\x02 \x03(\x0b\x32*.kvraft.v1.KeepAliveLeasesResponse.Renewal\x1a+\n\x07Renewal\x12\x10\n\x08lease_id\x18\x01 \x01(\x04\x12\x0e\n\x06ttl_ms\x18\x02 \x01(\x04\"P\n\x12RevokeLeaseRequest\x12\x10\n\x08lease_id\x18\x01 \x01(\x04\x12(\n\nrequest_id\x18\x02 \x01(\x0b\x32\x14.kvraft.v1.RequestId\"Q\n\x13RevokeLeaseResponse\x12)\n\x06header\x18\x01 \x01(\x0b\x32\x19.kvraft.v1.ResponseHeader\x12\x0f\n\x07\x64\x65leted\x18\x02 \x01(\r\"t\n\x0fGetLeaseRequest\x12\x10\n\x08lease_id\x18\x01 \x01(\x04\x12\x0c\n\x04keys\x18\x02 \x01(\x08\x12+\n\x0b\x63onsistency\x18\x03 \x01(\x0e\x32\x16.kvraft.v1.Consistency\x12\x14\n\x0cmin_revision\x18\x04 \x01(\x04\"\x7f\n\x10GetLeaseResponse\x12)\n\x06header\x18\x01 \x01(\x0b\x32\x19.kvraft.v1.ResponseHeader\x12\x1f\n\x05lease\x18\x02 \x01(\x0b\x32\x10.kvraft.v1.Lease\x12\x0c\n\x04keys\x18\x03 \x03(\x0c\x12\x11\n\tmore_keys\x18\x04 \x01(\x08\"}\n\x11ListLeasesRequest\x12\x11\n\tpage_size\x18\x01 \x01(\r\x12\x12\n\npage_token\x18\x02 \x01(\t\x12+\n\x0b\x63onsistency\x18\x03 \x01(\x0e\x32\x16.kvraft.v1.Consistency\x12\x14\n\x0cmin_revision\x18\x04 \x01(\x04\"z\n\x12ListLeasesResponse\x12)\n\x06header\x18\x01 \x01(\x0b\x32\x19.kvraft.v1.ResponseHeader\x12 \n\x06leases\x18\x02 \x03(\x0b\x32\x10.kvraft.v1.Lease\x12\x17\n\x0fnext_page_token\x18\x03 \x01(\t2\xe5\x04\n\x0cLeaseService\x12]\n\nGrantLease\x12\x1c.kvraft.v1.GrantLeaseRequest\x1a\x1d.kvraft.v1.GrantLeaseResponse\"\x12\xaa\xbb\x18\x0e\n\x08lease_id\x18\x02 \x01\x12l\n\x0eKeepAliveLease\x12 .kvraft.v1.KeepAliveLeaseRequest\x1a!.kvraft.v1.KeepAliveLeaseResponse\"\x15\x90\x02\x02\xaa\xbb\x18\x0e\n\x08lease_id\x18\x02 \x02\x12t\n\x0fKeepAliveLeases\x12!.kvraft.v1.KeepAliveLeasesRequest\x1a\".kvraft.v1.KeepAliveLeasesResponse\"\x16\x90\x02\x02\xaa\xbb\x18\x0f\n\tlease_ids\x18\x02 \x02(\x01\x30\x01\x12`\n\x0bRevokeLease\x12\x1d.kvraft.v1.RevokeLeaseRequest\x1a\x1e.kvraft.v1.RevokeLeaseResponse\"\x12\xaa\xbb\x18\x0e\n\x08lease_id\x18\x02 \x02\x12X\n\x08GetLease\x12\x1a.kvraft.v1.GetLeaseRequest\x1a\x1b.kvraft.v1.GetLeaseResponse\"\x13\x90\x02\x01\xaa\xbb\x18\x0c\n\x08lease_id\x18\x01\x12V\n\nListLeases\x12\x1c.kvraft.v1.ListLeasesRequest\x1a\x1d.kvraft.v1.ListLeasesResponse\"\x0b\x90\x02\x01\xaa\xbb\x18\x04\x10\x01\x18\x01\x42\x33\n\rdev.kvraft.v1P\x01Z kvraft.dev/go/kvraft/v1;kvraftv1b\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
@@ -27,8 +27,6 @@ if not _descriptor._USE_C_DESCRIPTORS:
   _globals['DESCRIPTOR']._serialized_options = b'\n\rdev.kvraft.v1P\001Z kvraft.dev/go/kvraft/v1;kvraftv1'
   _globals['_KEEPALIVELEASESREQUEST'].fields_by_name['lease_ids']._loaded_options = None
   _globals['_KEEPALIVELEASESREQUEST'].fields_by_name['lease_ids']._serialized_options = b'\340\273\030\350\007'
-  _globals['_REVOKELEASEREQUEST'].fields_by_name['audit']._loaded_options = None
-  _globals['_REVOKELEASEREQUEST'].fields_by_name['audit']._serialized_options = b'\330\273\030\t'
   _globals['_LEASESERVICE'].methods_by_name['GrantLease']._loaded_options = None
   _globals['_LEASESERVICE'].methods_by_name['GrantLease']._serialized_options = b'\252\273\030\016\n\010lease_id\030\002 \001'
   _globals['_LEASESERVICE'].methods_by_name['KeepAliveLease']._loaded_options = None
@@ -58,17 +56,17 @@ if not _descriptor._USE_C_DESCRIPTORS:
   _globals['_KEEPALIVELEASESRESPONSE_RENEWAL']._serialized_start=685
   _globals['_KEEPALIVELEASESRESPONSE_RENEWAL']._serialized_end=728
   _globals['_REVOKELEASEREQUEST']._serialized_start=730
-  _globals['_REVOKELEASEREQUEST']._serialized_end=831
-  _globals['_REVOKELEASERESPONSE']._serialized_start=833
-  _globals['_REVOKELEASERESPONSE']._serialized_end=914
-  _globals['_GETLEASEREQUEST']._serialized_start=916
-  _globals['_GETLEASEREQUEST']._serialized_end=1032
-  _globals['_GETLEASERESPONSE']._serialized_start=1034
-  _globals['_GETLEASERESPONSE']._serialized_end=1161
-  _globals['_LISTLEASESREQUEST']._serialized_start=1163
-  _globals['_LISTLEASESREQUEST']._serialized_end=1288
-  _globals['_LISTLEASESRESPONSE']._serialized_start=1290
-  _globals['_LISTLEASESRESPONSE']._serialized_end=1412
-  _globals['_LEASESERVICE']._serialized_start=1415
-  _globals['_LEASESERVICE']._serialized_end=2028
+  _globals['_REVOKELEASEREQUEST']._serialized_end=810
+  _globals['_REVOKELEASERESPONSE']._serialized_start=812
+  _globals['_REVOKELEASERESPONSE']._serialized_end=893
+  _globals['_GETLEASEREQUEST']._serialized_start=895
+  _globals['_GETLEASEREQUEST']._serialized_end=1011
+  _globals['_GETLEASERESPONSE']._serialized_start=1013
+  _globals['_GETLEASERESPONSE']._serialized_end=1140
+  _globals['_LISTLEASESREQUEST']._serialized_start=1142
+  _globals['_LISTLEASESREQUEST']._serialized_end=1267
+  _globals['_LISTLEASESRESPONSE']._serialized_start=1269
+  _globals['_LISTLEASESRESPONSE']._serialized_end=1391
+  _globals['_LEASESERVICE']._serialized_start=1394
+  _globals['_LEASESERVICE']._serialized_end=2007
 # @@protoc_insertion_point(module_scope)

@@ -74,14 +74,12 @@ class KeepAliveLeasesResponse(_message.Message):
     def __init__(self, header: _Optional[_Union[_common_pb2.ResponseHeader, _Mapping]] = ..., renewals: _Optional[_Iterable[_Union[KeepAliveLeasesResponse.Renewal, _Mapping]]] = ...) -> None: ...
 
 class RevokeLeaseRequest(_message.Message):
-    __slots__ = ("lease_id", "request_id", "audit")
+    __slots__ = ("lease_id", "request_id")
     LEASE_ID_FIELD_NUMBER: _ClassVar[int]
     REQUEST_ID_FIELD_NUMBER: _ClassVar[int]
-    AUDIT_FIELD_NUMBER: _ClassVar[int]
     lease_id: int
     request_id: _common_pb2.RequestId
-    audit: bool
-    def __init__(self, lease_id: _Optional[int] = ..., request_id: _Optional[_Union[_common_pb2.RequestId, _Mapping]] = ..., audit: _Optional[bool] = ...) -> None: ...
+    def __init__(self, lease_id: _Optional[int] = ..., request_id: _Optional[_Union[_common_pb2.RequestId, _Mapping]] = ...) -> None: ...
 
 class RevokeLeaseResponse(_message.Message):
     __slots__ = ("header", "deleted")

@@ -15,11 +15,11 @@ if TYPE_CHECKING:
 
 
 def entries_from(client: SyncClient, revision: int) -> Sequence[AuditEntry]:
-    """Returns the entries after a revision and the last one before them, oldest first."""
+    """Returns the entries from the main chain's last one at or before a revision, oldest first."""
     entries: list[AuditEntry] = []
     for entry in client.admin.all_audit_entries():
         entries.append(entry)
-        if entry.revision <= revision:
+        if entry.revision <= revision and entry.action != "delete":
             break
     return entries[::-1]
 
@@ -31,16 +31,18 @@ def exported(cell_id: int | None, entry: AuditEntry) -> dict[str, Any]:
 
 def write_export(file: Path | None, entries: Iterable[tuple[int | None, AuditEntry]], since: int = 0) -> None:
     """Writes the entries after a revision, each with its cell, to a file or stdout in the format of `kvctl
-    audit export`. If there are none, it records where the others end."""
+    audit export`. If the main chain has none, it records where that ends."""
     from kvraft.backup.audit_files import nothing_after, numbered
 
     objects, last = [], None
     for cell_id, entry in entries:
-        last = to_object(exported(cell_id, entry), hexadecimal=False)
+        fields = to_object(exported(cell_id, entry), hexadecimal=False)
+        if entry.action != "delete":
+            last = fields if entry.revision <= since else None
         if entry.revision > since:
-            objects.append(last)
-    if last is not None and not objects:  # the file still links to the hash chain
-        objects = [nothing_after(last)]
+            objects.append(fields)
+    if last is not None:  # the file still links to the main chain, so that a restore notices a gap
+        objects.append(nothing_after(last))
     with open_output(file, is_private=True, may_compress=False) as out:
         for line in numbered(objects):
             out.write(f"{to_document(line)}\n".encode())

@@ -17,6 +17,7 @@ from kvctl.printing.output import Columns, show, show_each
 from kvctl.process.files import STDOUT, open_input
 from kvctl.settings import Command, Settings, pass_settings
 from kvctl.sharding.cells import cell_option, each_cell, fail_if_incomplete
+from kvraft.api.audit_chains import chain_of
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
@@ -42,10 +43,10 @@ _SHARDED_COLUMNS: Columns[_Row] = {"CELL": lambda row: row[0], **_COLUMNS}
 def audit() -> None:
     """List, export and verify the audit log.
 
-    The audit log records administrators' exports, deletions and logouts, permission changes and cluster
-    operations. Each entry contains the hash of the previous one, so modified or missing entries are
-    detectable. The cluster retains the last 100,000 entries. Each cell of a sharded cluster has its own log,
-    and the commands cover all cells.
+    The audit log records exports, deletions, logouts, permission changes and cluster operations. Entries are
+    chained by hashes, so modified or missing ones are detectable. The cluster retains each principal's last
+    10,000 deletions or logouts per method, and the last 100,000 other entries. Each cell of a sharded cluster
+    has its own log, and the commands cover all cells.
 
     \b
     kvctl audit list
@@ -196,11 +197,14 @@ def _fail(problem: str) -> NoReturn:
 def _missing(entries: Sequence[AuditEntry], saved: Sequence[Line], cell_id: int) -> int | None:
     """Returns the revision of the first exported entry that the log lacks and should still have."""
     hashes = {entry.revision: entry.sha256 for entry in entries}
-    oldest = entries[0].revision if entries and entries[0].previous_sha256 else 0
+    oldest = {
+        chain_of(entry.action, entry.principal, entry.subject): entry.revision if entry.previous_sha256 else 0
+        for entry in reversed(entries)
+    }
     for line in saved:
         if (
             (line.cell_id or 0) == cell_id
-            and line.revision >= oldest
+            and line.revision >= oldest.get(line.chain, 0)
             and hashes.get(line.revision) != line.sha256
         ):
             return line.revision

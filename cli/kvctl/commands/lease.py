@@ -94,7 +94,7 @@ def revoke(settings: Settings, *, lease_id: int) -> None:
     kvctl lease revoke 5678
     """
     with connect(settings) as client:
-        revoked = client.lease.revoke(lease_id, audit=True)
+        revoked = client.lease.revoke(lease_id)
     show(settings, revoked, f"deleted {revoked.deleted}")
 
 

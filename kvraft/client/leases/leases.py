@@ -92,10 +92,10 @@ class Leases:
         """Renews a lease in one attempt. If the endpoint fails, the next call uses another one."""
         return _kept_alive(await _renew_once(self._failover, lease_id, timeout_s))
 
-    async def revoke(self, lease_id: int, *, audit: bool = False) -> RevokeLeaseResult:
+    async def revoke(self, lease_id: int) -> RevokeLeaseResult:
         """Revokes a lease and deletes its keys. After OutcomeUnknown, retry: LeaseNotFound then confirms that
-        the lease is gone. `audit` writes an audit entry for any caller."""
-        request = lease_pb2.RevokeLeaseRequest(lease_id=lease_id, audit=audit)
+        the lease is gone."""
+        request = lease_pb2.RevokeLeaseRequest(lease_id=lease_id)
         command = pipeline_pb2.WriteCommand(revoke_lease=request)
         header, result = await self._pipeline.write(command, "RevokeLease")
         return RevokeLeaseResult(header, result.revoke_lease.deleted)

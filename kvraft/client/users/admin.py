@@ -9,9 +9,9 @@ from contextlib import aclosing, suppress
 from dataclasses import dataclass, field
 from datetime import datetime
 from functools import partial
-from itertools import pairwise
 from typing import Any
 
+from kvraft.api.audit_chains import chain_of
 from kvraft.api.limits import (
     ABSENT_AFTER_MS_MAX,
     BACKLOG_JOBS_MAX,
@@ -111,11 +111,14 @@ class Erasure:
 
 
 def first_broken(entries: Iterable[AuditEntry]) -> int | None:
-    """Returns the revision of the first entry that does not follow the one before it, of entries from the
-    oldest on: one of the two was changed, or one between them left out."""
-    for before, entry in pairwise(entries):
-        if entry.previous_sha256 != before.sha256:
+    """Returns the revision of the first entry that does not follow the one before it in its chain: one
+    of the two was changed, or one between them is missing. `entries` begins with the oldest."""
+    hashes: dict[tuple[str, str], bytes] = {}
+    for entry in entries:
+        chain = chain_of(entry.action, entry.principal, entry.subject)
+        if entry.previous_sha256 != hashes.get(chain, entry.previous_sha256):
             return entry.revision
+        hashes[chain] = entry.sha256
     return None
 
 
@@ -373,19 +376,29 @@ class Admin:
         return StateCheck(self._failover, request)
 
     async def audit(
-        self, *, page_size: int = 50, page_token: str = "", consistency: Consistency = LINEARIZABLE
+        self,
+        *,
+        page_size: int = 50,
+        page_token: str = "",
+        with_deletions: bool = True,
+        consistency: Consistency = LINEARIZABLE,
     ) -> AuditPage:
         """Lists audit entries, newest first. Returns up to `page_size` (1 to 1,000) items; pass the result's
-        `next_page_token` as `page_token` to continue."""
+        `next_page_token` as `page_token` to continue. Without deletions, the entries form one hash chain."""
         request = admin_pb2.ListAuditEntriesRequest(
-            page_size=page_size, page_token=page_token, **consistency_fields(consistency)
+            page_size=page_size,
+            page_token=page_token,
+            with_deletions=with_deletions,
+            **consistency_fields(consistency),
         )
         response = await self._failover.call(_AUDIT, request)
         return AuditPage.of(response)
 
-    def all_audit_entries(self, *, consistency: Consistency = LINEARIZABLE) -> Listing[AuditEntry]:
+    def all_audit_entries(
+        self, *, with_deletions: bool = True, consistency: Consistency = LINEARIZABLE
+    ) -> Listing[AuditEntry]:
         """Returns every audit entry, newest first."""
-        read = partial(self.audit, consistency=consistency)
+        read = partial(self.audit, with_deletions=with_deletions, consistency=consistency)
         return whole_list(read, lambda page: page.entries)
 
 

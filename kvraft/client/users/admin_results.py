@@ -124,11 +124,15 @@ class AuditAction(StrEnum):
     DELETE_ISSUER = "delete-issuer"
     """A JWT issuer was deleted."""
     OPERATE = "operate"
-    """Another operation, which `subject` names: for example a membership change, backup, purge or logout."""
+    """A cluster operation or a read of all data, such as a membership change, leadership transfer, upgrade or
+    backup."""
     SUSPEND_USER = "suspend-user"
     """A user was suspended, or the suspension was ended. `subject` has its end."""
     UPDATE_QUOTAS = "update-quotas"
     """The quotas were changed. `subject` has the new values."""
+    DELETE = "delete"
+    """Data was deleted or redriven, or access was ended. `subject` begins with the method. These entries form
+    a separate hash chain for each principal and method."""
     UNKNOWN = "unknown"
     """A value unknown to this client version."""
 
@@ -153,6 +157,7 @@ AUDIT_ACTION_NUMBERS = {
     AuditAction.OPERATE: admin_pb2.AuditEntry.ACTION_OPERATE,
     AuditAction.SUSPEND_USER: admin_pb2.AuditEntry.ACTION_SUSPEND_USER,
     AuditAction.UPDATE_QUOTAS: admin_pb2.AuditEntry.ACTION_UPDATE_QUOTAS,
+    AuditAction.DELETE: admin_pb2.AuditEntry.ACTION_DELETE,
 }
 _AUDIT_ACTION_MEMBERS: dict[int, AuditAction] = {
     admin_pb2.AuditEntry.ACTION_EXPORT_USER: AuditAction.EXPORT_USER,
@@ -170,6 +175,7 @@ _AUDIT_ACTION_MEMBERS: dict[int, AuditAction] = {
     admin_pb2.AuditEntry.ACTION_OPERATE: AuditAction.OPERATE,
     admin_pb2.AuditEntry.ACTION_SUSPEND_USER: AuditAction.SUSPEND_USER,
     admin_pb2.AuditEntry.ACTION_UPDATE_QUOTAS: AuditAction.UPDATE_QUOTAS,
+    admin_pb2.AuditEntry.ACTION_DELETE: AuditAction.DELETE,
 }
 _AUDIT_ACTION_UNKNOWN = AuditAction.UNKNOWN
 

@@ -20,13 +20,15 @@ READS_MAX = 20
 
 
 async def search(
-    client: Client, is_wanted: Callable[[AuditEntry], bool], token: str = ""
+    client: Client, is_wanted: Callable[[AuditEntry], bool], token: str = "", *, with_deletions: bool = True
 ) -> tuple[list[AuditEntry], str]:
     """Returns the newest matching entries, and the page token for older ones. Stops after the read that
     reaches `ROWS` matches, or after `READS_MAX` reads."""
     found: list[AuditEntry] = []
     for number in range(READS_MAX):
-        read = await client.admin.audit(page_size=SCAN_PAGE_SIZE if number else ROWS, page_token=token)
+        read = await client.admin.audit(
+            page_size=SCAN_PAGE_SIZE if number else ROWS, page_token=token, with_deletions=with_deletions
+        )
         found += filter(is_wanted, read.entries)
         token = read.next_page_token
         if not token or len(found) >= ROWS:
@@ -57,6 +59,7 @@ async def audit(request: PageRequest) -> Mapping[str, object]:
             and (not what or entry.action == what)
         ),
         request.text("after"),
+        with_deletions=what in ("", AuditAction.DELETE),
     )
     return {
         "entries": entries,

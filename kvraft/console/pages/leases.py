@@ -60,7 +60,7 @@ async def revoke_lease(request: PageRequest) -> Plan:
     users = len({each.user_id for each in open_sessions.sessions})
 
     async def apply() -> str:
-        revoked = await request.client.lease.revoke(lease_id, audit=True)
+        revoked = await request.client.lease.revoke(lease_id)
         return f"The lease was revoked and {revoked.deleted:,} keys were deleted."
 
     return Plan(

@@ -56,7 +56,9 @@ async def tasks(request: PageRequest) -> Mapping[str, object]:
 
 async def _erasures(client: Client) -> list[ErasedUser]:
     """Returns the latest erasures of one cell."""
-    entries, _ = await search(client, lambda entry: entry.action is AuditAction.ERASE_USER)
+    entries, _ = await search(
+        client, lambda entry: entry.action is AuditAction.ERASE_USER, with_deletions=False
+    )
     return await asyncio.gather(*(_erased(client, entry) for entry in entries[:ERASURES]))
 
 

@@ -141,12 +141,10 @@ class RenewLeasesCommand(_message.Message):
     def __init__(self, lease_ids: _Optional[_Iterable[int]] = ...) -> None: ...
 
 class RevokeLeaseCommand(_message.Message):
-    __slots__ = ("lease_id", "audit")
+    __slots__ = ("lease_id",)
     LEASE_ID_FIELD_NUMBER: _ClassVar[int]
-    AUDIT_FIELD_NUMBER: _ClassVar[int]
     lease_id: int
-    audit: bool
-    def __init__(self, lease_id: _Optional[int] = ..., audit: _Optional[bool] = ...) -> None: ...
+    def __init__(self, lease_id: _Optional[int] = ...) -> None: ...
 
 class ExpireCommand(_message.Message):
     __slots__ = ("term", "lease_ids", "client_ids", "user_data", "answers_before", "gateway_lease_ids")

@@ -1,97 +1,77 @@
 """Audit entries for commands that delete data or end access, written in the same revision as the change.
 
-Applications use most of these commands all day, so the caller decides too. An end user's are never recorded.
-`ROUTINE` ones, and those for keys and leases, are recorded for an administrator, or if the request sets
-`audit`, as kvctl and the console do.
+An end user's commands are never recorded. Those that are an application's hot path, such as deleting a key,
+are recorded for an administrator, or if the request sets `audit`, as kvctl and the console do.
 
-Released clients cannot decode a new action, so every entry has `ACTION_OPERATE`. Its subject has only digests
-of a user's IDs, because it outlasts an erasure.
+A subject has only digests of a user's IDs, because it outlasts an erasure.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable, Generator, Iterator
+from collections.abc import Callable, Generator, Iterator, Sequence
 from hashlib import sha256
 from typing import Any, TypeVar
 
 from google.protobuf.message import Message
 
-from kvraft.internal.v1.command_pb2 import RevokeLeaseCommand
 from kvraft.machine import features
 from kvraft.machine.caller import END_USER
 from kvraft.machine.keys import KV
 from kvraft.machine.results import Failed
 from kvraft.machine.space import KvSpace
-from kvraft.machine.users.auth import audit, rbac
+from kvraft.machine.users.auth import audit
 from kvraft.machine.users.core import keys
 from kvraft.machine.users.core.owned_keys import OwnerRows
 from kvraft.machine.users.core.registry import Handler, Steps
 from kvraft.machine.users.core.space import UserSpace
-from kvraft.v1.admin_pb2 import AuditEntry
-from kvraft.v1.operation_pb2 import ACCESS_ADMIN
 
 ResultT = TypeVar("ResultT")
 
-ADMINISTRATIVE = frozenset(
-    (
-        "delete_dead_letters",
-        "delete_group",
-        "purge_queue",
-        "redrive_dead_letters",
-        "remove_device",
-        "revoke_sessions",
-    )
-)
-ROUTINE = frozenset(
+COMMANDS = frozenset(
     (
         "clear_conversation",
         "close_session",
         "delete_contact",
+        "delete_dead_letters",
+        "delete_group",
         "delete_media",
         "delete_message",
         "delete_push_token",
+        "purge_queue",
+        "redrive_dead_letters",
+        "remove_device",
         "remove_group_members",
+        "revoke_sessions",
     )
 )
-COMMANDS = ADMINISTRATIVE | ROUTINE
 
 _HASHED_FIELDS = ("user_id", "sender_id", "device_id", "peer_id", "contact_id", "media_id", "message_id")
 _COUNT_FIELDS = ("purged", "unscheduled", "purged_messages", "redriven", "deleted", "closed_sessions")
-_MEMBERS_MAX = 8
+_USERS_MAX = 8
 _KEY_BYTES_MAX = 64
 
 
 def is_audited(space: UserSpace, kind: str, request: Any) -> bool:
     """Returns whether one of the `COMMANDS` needs an entry if it changes something."""
-    if not _may_record(space):
-        return False
-    if kind in ADMINISTRATIVE or space.space.caller.is_operator:
-        return True
-    # A gateway closes a session for every connection, so that reads no roles.
-    return bool(request.audit) if kind == "close_session" else _administers_users(space)
+    # A gateway closes a session for every connection.
+    is_routine = kind == "close_session" and not (request.audit or space.space.caller.is_operator)
+    return _may_record(space) and not is_routine
 
 
 def _may_record(space: UserSpace) -> bool:
     return space.level >= features.AUDITED_DELETIONS and not space.space.caller.name.startswith(END_USER)
 
 
-def _administers_users(space: UserSpace) -> bool:
-    name = space.space.caller.name
-    principal = rbac.find_principal(space.state, name) if name else None
-    grants = rbac.grants_of(space.state, () if principal is None else principal.roles)
-    return any(grant.access == ACCESS_ADMIN and grant.WhichOneof("scope") == "users" for grant in grants)
-
-
 def recorded(space: UserSpace, handler: Handler, request: Any) -> Steps:
     """Runs a command, and records it if it has changed something."""
-    done: Any = handler(space, request)
-    response = (yield from done) if isinstance(done, Iterator) else done
+    done = handler(space, request)
+    response = (yield from done) if isinstance(done, Generator) else done
     if space.changed and not isinstance(response, Failed):
         name = request.DESCRIPTOR.name.removesuffix("Request")
         user_id = getattr(request, "sender_id", "") or getattr(request, "user_id", "")
-        members = getattr(request, "user_ids", ())
-        subject = " ".join((name, *_details(request, response)))
-        _record(space, subject, members[0] if len(members) == 1 else user_id)
+        members: Sequence[str] = getattr(request, "user_ids", ())
+        details = " ".join(_details(request, response))
+        audit.record_deletion(space, name, details, members[0] if len(members) == 1 else user_id)
     return response
 
 
@@ -102,20 +82,30 @@ def _details(request: Message, response: object) -> Iterator[str]:
     for name in _HASHED_FIELDS:
         if value := getattr(request, name, ""):
             yield f"{name.removesuffix('_id')}={_digest(value)}"
-    if members := getattr(request, "user_ids", ()):
-        yield from (f"user={_digest(each)}" for each in members[:_MEMBERS_MAX])
-        yield f"users={len(members)}"
+    yield from _users(getattr(request, "user_ids", ()))
     for name in _COUNT_FIELDS:
         if count := getattr(response, name, 0):
             yield f"{name}={count:d}"
 
 
-def record_revocation(
-    space: UserSpace, command: RevokeLeaseCommand, key_count: int, session_count: int
-) -> None:
-    """Records the end of a lease, unless it may be a service's release of a lock."""
-    if (command.audit or session_count or space.space.caller.is_operator) and _may_record(space):
-        _record(space, f"RevokeLease lease={command.lease_id} keys={key_count} sessions={session_count}")
+def _users(user_ids: Sequence[str]) -> Iterator[str]:
+    """Yields the first of several users, and their number."""
+    yield from (f"user={_digest(each)}" for each in user_ids[:_USERS_MAX])
+    if user_ids:
+        yield f"users={len(user_ids)}"
+
+
+def record_revocation(space: UserSpace, lease_id: int, ended: Sequence[bytes | tuple[str, str]]) -> None:
+    """Records the end of a lease with its keys, and the users and devices of its sessions. The nodes revoke
+    empty leases of their own, so those are recorded only for a principal."""
+    if not (_may_record(space) and (ended or space.space.caller.name)):
+        return
+    names = [each for each in ended if isinstance(each, bytes)]
+    user_ids = list(dict.fromkeys(each[0] for each in ended if isinstance(each, tuple)))
+    details = [f"lease={lease_id} keys={len(names)} sessions={len(ended) - len(names)}", *_users(user_ids)]
+    if names:
+        details.append(f"first={_quoted(min(names))}")
+    audit.record_deletion(space, "RevokeLease", " ".join(details), user_ids[0] if len(user_ids) == 1 else "")
 
 
 def with_entry(
@@ -133,18 +123,15 @@ def record_deleted_keys(space: UserSpace, changed: KvSpace) -> None:
         return
     final_rows = {row_key: row for row_key, row, _ in changed.changes if row_key.startswith(KV)}
     deleted = sorted(row_key[len(KV) :] for row_key, row in final_rows.items() if row is None)
-    if not deleted or space.get(keys.audit_key(space.revision)) is not None:
+    row_keys = keys.audit_key(space.revision), keys.deletion_key(space.revision)
+    if not deleted or any(map(space.get, row_keys)):
         return
-    subject = f"DeleteKeys deleted={len(deleted)}"
     if isinstance(changed.state, OwnerRows):
         owner_id = changed.state.owner_id
-        _record(space, f"{subject} user={_digest(owner_id)}", owner_id)
+        target = f"user={_digest(owner_id)}"
     else:
-        _record(space, f"{subject} first={_quoted(deleted[0])} last={_quoted(deleted[-1])}")
-
-
-def _record(space: UserSpace, subject: str, user_id: str = "") -> None:
-    audit.record(space, AuditEntry.ACTION_OPERATE, user_id=user_id, subject=subject)
+        owner_id, target = "", f"first={_quoted(deleted[0])} last={_quoted(deleted[-1])}"
+    audit.record_deletion(space, "DeleteKeys", f"deleted={len(deleted)} {target}", owner_id)
 
 
 def _digest(name: str) -> str:

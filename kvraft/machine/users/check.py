@@ -71,6 +71,7 @@ class StateCheck(Report):
         yield from push_check.check_ready(self)
         yield from self._media.shared_rows()
         yield from self._readable(keys.AUDIT, audit.decode, "audit entries")
+        yield from self._readable(keys.DELETIONS, audit.decode, "audit entries")
         self.progress = 1.0
 
     def _owned(self) -> Iterator[None]:

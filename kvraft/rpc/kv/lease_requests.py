@@ -30,7 +30,7 @@ def grant_command(request: lease_pb2.GrantLeaseRequest) -> Write:
 def revoke_command(request: lease_pb2.RevokeLeaseRequest) -> Write:
     """Returns the command of RevokeLease."""
     check_lease_id("lease_id", request.lease_id)
-    command = command_pb2.Command(revoke_lease={"lease_id": request.lease_id, "audit": request.audit})
+    command = command_pb2.Command(revoke_lease={"lease_id": request.lease_id})
     return to_write(command, request, request.request_id)
 
 

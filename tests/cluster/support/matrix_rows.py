@@ -320,7 +320,7 @@ class AdminRow(_CallingRow):
     def _is_applied(self) -> bool:
         end_time = self._admin.admin.user_status(self._subject).suspension_end_time
         is_applied = end_time is not None and end_time.timestamp() == _SUSPENSION_END_S + self._step
-        entries = self._admin.admin.audit(page_size=100).entries
+        entries = self._admin.admin.audit(page_size=100, with_deletions=False).entries
         assert [each.principal for each in entries if each.note == self._note] == [self.user] * is_applied
         return is_applied
 

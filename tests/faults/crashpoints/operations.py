@@ -395,7 +395,7 @@ class Erasure(Operation):
         """Whether the victim's files hold nothing that was erased."""
         async with scene.cluster.client(scene.victim, timeout_s=2.0) as client:
             try:
-                newest = (await client.admin.audit(page_size=1)).entries
+                newest = (await client.admin.audit(page_size=1, with_deletions=False)).entries
                 if not newest:
                     return True
                 (progress,) = (await client.admin.erasure(newest[0].revision)).values()

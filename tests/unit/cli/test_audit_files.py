@@ -11,9 +11,11 @@ from pathlib import Path
 import pytest
 
 from kvctl.process.files import open_output
-from kvraft.backup.erasures import ErasureList, erased_after
+from kvraft.backup.erasures import ErasureList, check_continuous, erased_after
 from kvraft.backup.errors import BackupError
 from kvraft.backup.parts import Backup
+from kvraft.machine.users.auth import audit
+from kvraft.machine.users.core import keys
 from kvraft.v1 import backup_pb2
 from tests.unit.backup.test_erasures import erasure
 from tests.unit.cli.served import Served
@@ -105,7 +107,7 @@ def test_a_restore_needs_exports_without_a_gap_after_the_backup(served: Served, 
 
     backup = tmp_path / "backup"
     erase(served, "old")
-    for user_id in USERS:
+    for user_id in (*USERS, "dan"):
         served.run("device", "add", user_id, "phone")
     at_backup = revision()
     assert served.run("backup", "create", str(backup)).exit_code == 0
@@ -115,6 +117,7 @@ def test_a_restore_needs_exports_without_a_gap_after_the_backup(served: Served, 
         erase(served, user_id)
         export(user_id, revisions[-1])
         revisions.append(revision())
+    served.run("session", "revoke", "dan")
     (tmp_path / "released").write_text(as_released((tmp_path / "cat").read_text()))
     entries = [erasure(each, 1, datetime.now(UTC)) for each in USERS]
     ErasureList(tmp_path / "chat-erasures.jsonl", 1).note(entries)
@@ -125,11 +128,55 @@ def test_a_restore_needs_exports_without_a_gap_after_the_backup(served: Served, 
         ("cat",): None,
         ("released",): None,
         ("ann", "cat"): None,
-        (export("empty", revisions[-1]),): None,
+        (export("logout", revisions[-1]),): None,
+        ("logout", "since-backup"): 3,
+        (export("empty", revision()),): None,
         ("empty", "since-backup"): 3,
     }
     assert {names: erased_again(*names) for names in expected} == expected
     assert served.run("audit", "verify", str(tmp_path / "empty")).exit_code == 0
+
+
+def test_dropped_logouts_do_not_invalidate_an_export(
+    served: Served, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(audit, "DELETIONS_MAX", 2)
+    file, text = tmp_path / "audit.jsonl", ""
+    served.run("device", "add", "dan", "phone")
+    for user_id in USERS:
+        erase(served, user_id)
+        for _ in range(3):
+            served.run("session", "revoke", "dan")
+        text += served.run("audit", "export").stdout
+    file.write_text(text)
+    assert served.run("audit", "verify", str(file)).stdout.startswith("5 entries verified")
+    assert len(users_erased(file, BACKUP)) == len(USERS)
+    check_continuous([file], BACKUP, lambda _: set())
+
+
+def test_a_missing_logout_is_detected(served: Served, tmp_path: Path) -> None:
+    served.run("device", "add", "dan", "phone")
+    for _ in range(3):
+        served.run("session", "revoke", "dan")
+    file, rows = str(tmp_path / "audit.jsonl"), served.node.node.state.rows
+    served.run("audit", "export", "-f", file)
+    first, second, third = (key for key, _ in served.node.node.state.scan(*keys.DELETIONS))
+    del rows[second]
+    assert served.run("audit", "verify").exit_code == 1
+    del rows[first], rows[third]
+    assert served.run("audit", "verify", file).exit_code == 1
+
+
+def test_the_pages_of_the_log_hold_each_entry_once(served: Served) -> None:
+    served.run("device", "add", "dan", "phone")
+    for user_id in USERS:
+        erase(served, user_id)
+        served.run("session", "revoke", "dan")
+    with served.client() as client:
+        pages = [client.admin.audit(page_size=1)]
+        while token := pages[-1].next_page_token:
+            pages.append(client.admin.audit(page_size=1, page_token=token))
+    assert [entry.action for page in pages for entry in page.entries] == ["delete", "erase-user"] * 3
 
 
 def test_a_replaced_file_keeps_its_permissions(tmp_path: Path) -> None:

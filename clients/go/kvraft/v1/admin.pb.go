@@ -237,13 +237,16 @@ const (
 	AuditEntry_ACTION_UPDATE_ISSUER AuditEntry_Action = 11
 	// A JWT issuer was deleted.
 	AuditEntry_ACTION_DELETE_ISSUER AuditEntry_Action = 12
-	// Another operation, which `subject` names: for example a membership change, backup, purge or
-	// logout.
+	// A cluster operation or a read of all data, such as a membership change, leadership transfer,
+	// upgrade or backup.
 	AuditEntry_ACTION_OPERATE AuditEntry_Action = 13
 	// A user was suspended, or the suspension was ended. `subject` has its end.
 	AuditEntry_ACTION_SUSPEND_USER AuditEntry_Action = 14
 	// The quotas were changed. `subject` has the new values.
 	AuditEntry_ACTION_UPDATE_QUOTAS AuditEntry_Action = 15
+	// Data was deleted or redriven, or access was ended. `subject` begins with the method. These
+	// entries form a separate hash chain for each principal and method.
+	AuditEntry_ACTION_DELETE AuditEntry_Action = 16
 )
 
 // Enum value maps for AuditEntry_Action.
@@ -265,6 +268,7 @@ var (
 		13: "ACTION_OPERATE",
 		14: "ACTION_SUSPEND_USER",
 		15: "ACTION_UPDATE_QUOTAS",
+		16: "ACTION_DELETE",
 	}
 	AuditEntry_Action_value = map[string]int32{
 		"ACTION_UNSPECIFIED":      0,
@@ -283,6 +287,7 @@ var (
 		"ACTION_OPERATE":          13,
 		"ACTION_SUSPEND_USER":     14,
 		"ACTION_UPDATE_QUOTAS":    15,
+		"ACTION_DELETE":           16,
 	}
 )
 
@@ -2499,7 +2504,9 @@ type ListAuditEntriesRequest struct {
 	// Read consistency (default LINEARIZABLE).
 	Consistency Consistency `protobuf:"varint,3,opt,name=consistency,proto3,enum=kvraft.v1.Consistency" json:"consistency,omitempty"`
 	// Minimum revision to wait for with AT_LEAST consistency.
-	MinRevision   uint64 `protobuf:"varint,4,opt,name=min_revision,json=minRevision,proto3" json:"min_revision,omitempty"`
+	MinRevision uint64 `protobuf:"varint,4,opt,name=min_revision,json=minRevision,proto3" json:"min_revision,omitempty"`
+	// Whether to include the entries with ACTION_DELETE. The others form one hash chain.
+	WithDeletions bool `protobuf:"varint,5,opt,name=with_deletions,json=withDeletions,proto3" json:"with_deletions,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2560,6 +2567,13 @@ func (x *ListAuditEntriesRequest) GetMinRevision() uint64 {
 		return x.MinRevision
 	}
 	return 0
+}
+
+func (x *ListAuditEntriesRequest) GetWithDeletions() bool {
+	if x != nil {
+		return x.WithDeletions
+	}
+	return false
 }
 
 // Response from ListAuditEntries.
@@ -2980,17 +2994,18 @@ const file_kvraft_v1_admin_proto_rawDesc = "" +
 	"\aFinding\x12\x10\n" +
 	"\x03law\x18\x01 \x01(\tR\x03law\x12\x18\n" +
 	"\asubject\x18\x02 \x01(\tR\asubject\x12\x16\n" +
-	"\x06detail\x18\x03 \x01(\tR\x06detail\"\xb2\x01\n" +
+	"\x06detail\x18\x03 \x01(\tR\x06detail\"\xdf\x01\n" +
 	"\x17ListAuditEntriesRequest\x12\x1b\n" +
 	"\tpage_size\x18\x01 \x01(\rR\bpageSize\x12\x1d\n" +
 	"\n" +
 	"page_token\x18\x02 \x01(\tR\tpageToken\x128\n" +
 	"\vconsistency\x18\x03 \x01(\x0e2\x16.kvraft.v1.ConsistencyR\vconsistency\x12!\n" +
-	"\fmin_revision\x18\x04 \x01(\x04R\vminRevision\"\xa6\x01\n" +
+	"\fmin_revision\x18\x04 \x01(\x04R\vminRevision\x12+\n" +
+	"\x0ewith_deletions\x18\x05 \x01(\bB\x04ػ\x18\tR\rwithDeletions\"\xa6\x01\n" +
 	"\x18ListAuditEntriesResponse\x121\n" +
 	"\x06header\x18\x01 \x01(\v2\x19.kvraft.v1.ResponseHeaderR\x06header\x12/\n" +
 	"\aentries\x18\x02 \x03(\v2\x15.kvraft.v1.AuditEntryR\aentries\x12&\n" +
-	"\x0fnext_page_token\x18\x03 \x01(\tR\rnextPageToken\"\xc3\x05\n" +
+	"\x0fnext_page_token\x18\x03 \x01(\tR\rnextPageToken\"\xd6\x05\n" +
 	"\n" +
 	"AuditEntry\x12\x1a\n" +
 	"\brevision\x18\x01 \x01(\x04R\brevision\x12.\n" +
@@ -3000,7 +3015,7 @@ const file_kvraft_v1_admin_proto_rawDesc = "" +
 	"\x04note\x18\x05 \x01(\tR\x04note\x12\x1c\n" +
 	"\tprincipal\x18\x06 \x01(\tR\tprincipal\x12\x18\n" +
 	"\asubject\x18\a \x01(\tR\asubject\x12'\n" +
-	"\x0fprevious_sha256\x18\b \x01(\fR\x0epreviousSha256\"\x97\x03\n" +
+	"\x0fprevious_sha256\x18\b \x01(\fR\x0epreviousSha256\"\xaa\x03\n" +
 	"\x06Action\x12\x16\n" +
 	"\x12ACTION_UNSPECIFIED\x10\x00\x12\x16\n" +
 	"\x12ACTION_EXPORT_USER\x10\x01\x12\x15\n" +
@@ -3018,7 +3033,8 @@ const file_kvraft_v1_admin_proto_rawDesc = "" +
 	"\x14ACTION_DELETE_ISSUER\x10\f\x12\x12\n" +
 	"\x0eACTION_OPERATE\x10\r\x12\x17\n" +
 	"\x13ACTION_SUSPEND_USER\x10\x0e\x12\x18\n" +
-	"\x14ACTION_UPDATE_QUOTAS\x10\x0f*k\n" +
+	"\x14ACTION_UPDATE_QUOTAS\x10\x0f\x12\x11\n" +
+	"\rACTION_DELETE\x10\x10*k\n" +
 	"\x0eLifetimePolicy\x12\x1f\n" +
 	"\x1bLIFETIME_POLICY_UNSPECIFIED\x10\x00\x12\x1c\n" +
 	"\x18LIFETIME_POLICY_STANDARD\x10\x01\x12\x1a\n" +

@@ -109,7 +109,7 @@ type AdminServiceClient interface {
 	// counters, dangling references and orphaned message bodies.
 	CheckState(ctx context.Context, in *CheckStateRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[CheckStateResponse], error)
 	// Lists audit log entries, newest first. The log records exports, erasures, auth changes, cluster
-	// operations, and administrators' deletions and logouts.
+	// operations, deletions and logouts.
 	ListAuditEntries(ctx context.Context, in *ListAuditEntriesRequest, opts ...grpc.CallOption) (*ListAuditEntriesResponse, error)
 }
 
@@ -359,7 +359,7 @@ type AdminServiceServer interface {
 	// counters, dangling references and orphaned message bodies.
 	CheckState(*CheckStateRequest, grpc.ServerStreamingServer[CheckStateResponse]) error
 	// Lists audit log entries, newest first. The log records exports, erasures, auth changes, cluster
-	// operations, and administrators' deletions and logouts.
+	// operations, deletions and logouts.
 	ListAuditEntries(context.Context, *ListAuditEntriesRequest) (*ListAuditEntriesResponse, error)
 	mustEmbedUnimplementedAdminServiceServer()
 }

@@ -758,8 +758,7 @@ type DeleteRangeRequest struct {
 	RequestId *RequestId `protobuf:"bytes,3,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
 	// The owner of the keys, 1 to 64 bytes. Unset: the keys without an owner.
 	Owner *string `protobuf:"bytes,4,opt,name=owner,proto3,oneof" json:"owner,omitempty"`
-	// Whether to write an audit entry even if the caller does not administer the cluster. Ignored within
-	// a transaction.
+	// Whether to write an audit entry even if auth is disabled. Ignored within a transaction.
 	Audit         bool `protobuf:"varint,5,opt,name=audit,proto3" json:"audit,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

@@ -429,9 +429,7 @@ type RevokeLeaseRequest struct {
 	// ID of the lease.
 	LeaseId uint64 `protobuf:"varint,1,opt,name=lease_id,json=leaseId,proto3" json:"lease_id,omitempty"`
 	// Optional. Deduplicates retries of this write.
-	RequestId *RequestId `protobuf:"bytes,2,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
-	// Whether to write an audit entry even if the caller does not administer the cluster.
-	Audit         bool `protobuf:"varint,3,opt,name=audit,proto3" json:"audit,omitempty"`
+	RequestId     *RequestId `protobuf:"bytes,2,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -478,13 +476,6 @@ func (x *RevokeLeaseRequest) GetRequestId() *RequestId {
 		return x.RequestId
 	}
 	return nil
-}
-
-func (x *RevokeLeaseRequest) GetAudit() bool {
-	if x != nil {
-		return x.Audit
-	}
-	return false
 }
 
 // Response from RevokeLease.
@@ -910,12 +901,11 @@ const file_kvraft_v1_lease_proto_rawDesc = "" +
 	"\brenewals\x18\x02 \x03(\v2*.kvraft.v1.KeepAliveLeasesResponse.RenewalR\brenewals\x1a;\n" +
 	"\aRenewal\x12\x19\n" +
 	"\blease_id\x18\x01 \x01(\x04R\aleaseId\x12\x15\n" +
-	"\x06ttl_ms\x18\x02 \x01(\x04R\x05ttlMs\"\x80\x01\n" +
+	"\x06ttl_ms\x18\x02 \x01(\x04R\x05ttlMs\"d\n" +
 	"\x12RevokeLeaseRequest\x12\x19\n" +
 	"\blease_id\x18\x01 \x01(\x04R\aleaseId\x123\n" +
 	"\n" +
-	"request_id\x18\x02 \x01(\v2\x14.kvraft.v1.RequestIdR\trequestId\x12\x1a\n" +
-	"\x05audit\x18\x03 \x01(\bB\x04ػ\x18\tR\x05audit\"b\n" +
+	"request_id\x18\x02 \x01(\v2\x14.kvraft.v1.RequestIdR\trequestId\"b\n" +
 	"\x13RevokeLeaseResponse\x121\n" +
 	"\x06header\x18\x01 \x01(\v2\x19.kvraft.v1.ResponseHeaderR\x06header\x12\x18\n" +
 	"\adeleted\x18\x02 \x01(\rR\adeleted\"\x9d\x01\n" +

@@ -3,14 +3,20 @@
 A row is the entry's number, 8 bytes big-endian, followed by the entry. Numbers are contiguous, so the first
 and last give the count. Each entry contains the hash of the previous one, so changing or removing an entry
 invalidates all later ones.
+
+Applications delete data all day. Deletions therefore stay out of the main chain, from which restores and
+rewrites read the erasures. Each principal and method has a chain of its own (`kvraft.api.audit_chains`), so a
+deletion can displace only an earlier one of the same kind by the same caller.
 """
 
 from __future__ import annotations
 
+import heapq
 import struct
 from collections.abc import Iterator
 from hashlib import sha256
 
+from kvraft.machine.keys import prefix_end
 from kvraft.machine.users.core import keys
 from kvraft.machine.users.core.registry import command
 from kvraft.machine.users.core.space import UserSpace
@@ -18,7 +24,9 @@ from kvraft.storage.interfaces import StateReader
 from kvraft.v1 import admin_pb2, user_data_pb2
 
 ENTRIES_MAX = 100_000
-"""Beyond this, the oldest entry is deleted."""
+"""Beyond this, the oldest entry of the main chain is deleted."""
+DELETIONS_MAX = 10_000
+"""The same for each chain of deletions."""
 
 _NUMBER = struct.Struct(">Q")
 
@@ -33,28 +41,53 @@ def record(
     time_ms: int = 0,
 ) -> None:
     """Appends the entry of this revision, about a user or another subject. `time_ms` replaces the present."""
-    entry = admin_pb2.AuditEntry(
-        revision=space.revision,
-        action=action,
-        user_id_sha256=sha256(user_id.encode()).digest() if user_id else b"",
-        subject=subject,
-        note=note,
-        principal=space.space.caller.name,
-    )
+    entry = admin_pb2.AuditEntry(action=action, subject=subject, note=note)
     entry.time.FromMilliseconds(time_ms or space.clock_ms)
-    number = 1
-    for _, last in space.state.scan(*keys.AUDIT, reverse=True):
-        number = _number(last) + 1
-        entry.previous_sha256 = sha256(last[_NUMBER.size :]).digest()
-        break
-    space.put(
-        keys.audit_key(space.revision),
-        _NUMBER.pack(number) + entry.SerializeToString(deterministic=True),
-        None,
-    )
-    row_key, first = next(iter(space.state.scan(*keys.AUDIT)))
-    if number - _number(first) >= ENTRIES_MAX:
+    _, last = next(space.state.scan(*keys.AUDIT, reverse=True), (b"", None))
+    row = _row(space, entry, user_id, last)
+    space.put(keys.audit_key(space.revision), row, None)
+    row_key, first = next(space.state.scan(*keys.AUDIT))
+    if _number(row) - _number(first) >= ENTRIES_MAX:
         space.delete(row_key, first)
+
+
+def record_deletion(space: UserSpace, method: str, details: str, user_id: str = "") -> None:
+    """Appends the entry of this revision to the caller's chain for a method."""
+    entry = admin_pb2.AuditEntry(action=admin_pb2.AuditEntry.ACTION_DELETE, subject=f"{method} {details}")
+    entry.time.FromMilliseconds(space.clock_ms)
+    prefix = keys.DELETION_CHAINS + sha256(f"{method} {space.space.caller.name}".encode()).digest()[:16]
+    # Each row of a chain holds the key of an entry.
+    _, last_key = next(space.state.scan(prefix, prefix_end(prefix), reverse=True), (b"", None))
+    row_key = keys.deletion_key(space.revision)
+    row = _row(space, entry, user_id, last_key and space.get(last_key))
+    space.put(row_key, row, None)
+    space.put(prefix + space.revision.to_bytes(8), row_key, None)
+    if _number(row) > DELETIONS_MAX:
+        link_key, first_key = next(space.state.scan(prefix, prefix_end(prefix)))
+        space.delete(link_key, first_key)
+        if (first := space.get(first_key)) is not None:
+            space.delete(first_key, first)
+
+
+def _row(space: UserSpace, entry: admin_pb2.AuditEntry, user_id: str, last: bytes | None) -> bytes:
+    """Completes an entry, and returns the row that follows `last` in its chain."""
+    entry.revision, entry.principal = space.revision, space.space.caller.name
+    if user_id:
+        entry.user_id_sha256 = sha256(user_id.encode()).digest()
+    if last:
+        entry.previous_sha256 = sha256(last[_NUMBER.size :]).digest()
+    return _NUMBER.pack(_number(last) + 1 if last else 1) + entry.SerializeToString(deterministic=True)
+
+
+def rows_before(state: StateReader, end: bytes, *, with_deletions: bool) -> Iterator[tuple[bytes, bytes]]:
+    """Yields the entries before a key of the main chain, newest first, each under such a key."""
+    main = state.scan(keys.AUDIT[0], end, reverse=True)
+    if not with_deletions:
+        return main
+    start = keys.DELETIONS[0]
+    deletions = state.scan(start, start + end.removeprefix(keys.AUDIT[0]), reverse=True)
+    renamed = ((keys.AUDIT[0] + row_key.removeprefix(start), row) for row_key, row in deletions)
+    return heapq.merge(main, renamed, reverse=True)
 
 
 @command("record_operation")

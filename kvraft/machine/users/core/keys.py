@@ -40,6 +40,8 @@
     05 <generation 4> <S> <digest 16> <rev>     those of scheduled messages, by due time
     06 <S> <due> <user> 00 <device>             queues by deadline
     07 <revision>                               audit entries
+    07 fe <revision>                            those of deletions
+    07 ff <digest 16> <revision>                the deletions of one principal and method
     08 <body id>                                a body that queues of several users share
     08 <body id> r                              its reference count
     0a <due> <S>                                slots by deadline (`due_index`)
@@ -521,8 +523,15 @@ def audit_key(revision: int) -> bytes:
     return _AUDIT + _U64.pack(revision)
 
 
-AUDIT = (_AUDIT, prefix_end(_AUDIT))
-"""The rows of all audit entries."""
+def deletion_key(revision: int) -> bytes:
+    return DELETIONS[0] + _U64.pack(revision)
+
+
+AUDIT = (_AUDIT, _AUDIT + b"\xfe")
+"""The rows of the audit log's main chain."""
+DELETIONS = (AUDIT[1], _AUDIT + b"\xff")
+"""The rows of the other audit entries."""
+DELETION_CHAINS = DELETIONS[1]
 
 
 AUTH = _AUTH

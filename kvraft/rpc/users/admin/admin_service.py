@@ -310,7 +310,7 @@ class AdminServicer(UserService):
         if page.after and (len(page.after) != len(keys.audit_key(0)) or not start < page.after < end):
             raise unknown_token()
         state = await self._fresh(request.consistency, request.min_revision, page.revision)
-        rows = state.scan(start, page.after or end, reverse=True)
+        rows = audit.rows_before(state, page.after or end, with_deletions=request.with_deletions)
         header = self._header()
         found, token = page.take(
             rows, header.revision, size_of=lambda row: len(row[1]), last_of=lambda row: row[0]

@@ -36,7 +36,7 @@ UNRECORDED = """
 
 PHONE = {"user_id": "bob", "device_id": "phone"}
 ROOT = {"principal": "root", "is_operator": True}
-SERVICE, MODERATOR, BOB = {"principal": "app"}, {"principal": "mod"}, {"principal": "user:bob"}
+SERVICE, DESK, BOB = {"principal": "app"}, {"principal": "desk"}, {"principal": "user:bob"}
 ALL_KEYS = {"start": b"k", "end": b"l", "limit": 10}
 
 
@@ -47,9 +47,6 @@ class Store(MediaStore):
         super().__init__()
         self.register("bob", "web")
         self.upload()
-        self.run(update_role={"role": {"name": "mod", "grants": [{"access": "ACCESS_ADMIN", "users": ""}]}})
-        self.run(update_principal={"principal": {"name": "mod", "roles": ["mod"]}})
-        self.run(update_principal={"principal": {"name": "app", "roles": ["service"]}})
         self.create_group("ada", "bob")
         self.send("dead")
         for _ in range(ATTEMPTS_MAX):
@@ -72,8 +69,12 @@ class Store(MediaStore):
         before = self.machine.revision
         result = self.apply(Command(**command, **caller)).result
         assert not isinstance(result, Failed), result
-        rows = self.state.scan(keys.audit_key(before + 1), keys.AUDIT[1])
-        return [audit.decode(row) for _, row in rows]
+        return [each for each in self.log() if each.revision > before]
+
+    def log(self, *, with_deletions: bool = True) -> list[AuditEntry]:
+        """Returns the entries, oldest first."""
+        rows = audit.rows_before(self.state, keys.AUDIT[1], with_deletions=with_deletions)
+        return [audit.decode(row) for _, row in rows][::-1]
 
 
 def digest(name: str) -> str:
@@ -116,15 +117,14 @@ def test_every_write_of_the_api_is_recorded_or_known_to_be_routine() -> None:
 
 
 @pytest.mark.parametrize("kind", REQUESTS)
-@pytest.mark.parametrize("caller", [ROOT, MODERATOR, SERVICE, BOB], ids=lambda caller: caller["principal"])
-def test_the_caller_decides_whether_a_command_is_recorded(kind: str, caller: dict[str, Any]) -> None:
+@pytest.mark.parametrize("caller", [ROOT, DESK, {}, BOB], ids=["root", "desk", "without auth", "end user"])
+def test_every_caller_but_an_end_user_is_recorded(kind: str, caller: dict[str, Any]) -> None:
     store = Store()
     entries = store.entries_of({"user_data": {kind: REQUESTS[kind](store)}}, caller)
-    is_administrator = caller is ROOT or (caller is MODERATOR and kind != "close_session")
-    is_recorded = is_administrator or (caller is not BOB and kind in administration.ADMINISTRATIVE)
-    assert [each.principal for each in entries] == [caller["principal"]] * is_recorded
+    is_recorded = caller is ROOT if kind == "close_session" else caller is not BOB
+    assert [each.principal for each in entries] == [caller.get("principal", "")] * is_recorded
     for entry in entries:
-        assert entry.action == AuditEntry.ACTION_OPERATE, "released clients decode no new action"
+        assert entry.action == AuditEntry.ACTION_DELETE
         assert entry.subject.startswith(kind.title().replace("_", ""))
         assert not {"bob", "phone"} & set(entry.subject.replace("=", " ").split()), "an erasure leaves no ID"
 
@@ -143,8 +143,8 @@ def test_a_command_that_changes_nothing_has_no_entry() -> None:
 
 
 @pytest.mark.parametrize("command", KEY_DELETIONS, ids=lambda command: next(iter(command)))
-def test_only_an_administrators_deletion_of_keys_is_recorded(command: dict[str, Any]) -> None:
-    assert Store().entries_of(command, SERVICE) == []
+def test_only_an_administrators_deletion_of_single_keys_is_recorded(command: dict[str, Any]) -> None:
+    assert len(Store().entries_of(command, SERVICE)) == ("delete_range" in command)
     (entry,) = Store().entries_of(command, ROOT)
     assert "first='k1'" in entry.subject
 
@@ -162,16 +162,40 @@ def test_a_request_can_ask_for_its_entry(caller: dict[str, Any]) -> None:
         {"txn": {"success": [{"delete": {"key": b"k1"}}], "audit": True}},
         {"delete_range": {**ALL_KEYS, "audit": True}},
         {"user_data": {"close_session": {**PHONE, "epoch": store.epoch, "audit": True}}},
-        {"revoke_lease": {"lease_id": store.lock_id, "audit": True}},
+        {"revoke_lease": {"lease_id": store.lock_id}},
     ):
         assert len(store.entries_of(command, caller)) == 1, command
 
 
-def test_a_revocation_is_recorded_unless_it_may_release_a_lock() -> None:
+@pytest.mark.parametrize("caller", [DESK, {}], ids=["desk", "without auth"])
+def test_a_revocation_says_what_it_has_ended(caller: dict[str, Any]) -> None:
     store = Store()
-    assert store.entries_of({"revoke_lease": {"lease_id": store.lock_id}}, SERVICE) == []
-    (entry,) = store.entries_of({"revoke_lease": {"lease_id": store.lease_id}}, SERVICE)
-    assert entry.subject == f"RevokeLease lease={store.lease_id} keys=0 sessions=1"
+    (entry,) = store.entries_of({"revoke_lease": {"lease_id": store.lock_id}}, caller)
+    assert entry.subject == f"RevokeLease lease={store.lock_id} keys=1 sessions=0 first='lock'"
+    (entry,) = store.entries_of({"revoke_lease": {"lease_id": store.lease_id}}, caller)
+    assert entry.subject.endswith(f"keys=0 sessions=1 user={digest('bob')} users=1")
+    assert entry.user_id_sha256 == sha256(b"bob").digest()
+
+
+def test_a_node_revokes_its_own_empty_lease_without_an_entry() -> None:
+    store = Store()
+    assert store.entries_of({"revoke_lease": {"lease_id": store.grant()}}, {}) == []
+
+
+@pytest.mark.parametrize("caller", [ROOT, SERVICE, {}], ids=["root", "service", "without auth"])
+def test_logouts_displace_only_earlier_logouts_of_their_caller(
+    caller: dict[str, Any], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(audit, "ENTRIES_MAX", 3)
+    monkeypatch.setattr(audit, "DELETIONS_MAX", 3)
+    store, logout = Store(), {"user_data": {"revoke_sessions": PHONE}}
+    (erasure,) = store.entries_of({"user_data": {"erase_user": {"user_id": "ada"}}}, ROOT)
+    others = store.entries_of({"user_data": {"purge_queue": PHONE}}, caller) + store.entries_of(logout, DESK)
+    logouts = [entry for _ in range(10) for entry in store.entries_of(logout, caller)]
+    assert list(audit.erasures_after(store.state, 0)) == [erasure]
+    assert store.log() == [erasure, *others, *logouts[-3:]]
+    assert len(list(store.state.scan(keys.DELETION_CHAINS, b"\x08"))) == len(others) + 3
+    assert store.log(with_deletions=False) == [erasure], "released clients verify one chain"
 
 
 def test_level_8_records_none_of_them() -> None:

@@ -345,6 +345,7 @@ def test_state_check_counts_each_row_once(store: MessageStore) -> None:
         keys.DUE,
         keys.DUE_SLOTS,
         keys.AUDIT,
+        keys.DELETIONS,
         timers.ALL,
     )
     rows = [sum(1 for _ in store.state.scan(*space)) for space in spaces]

@@ -255,7 +255,7 @@ def test_leaving_a_group_is_idempotent(store: GroupStore) -> None:
 
 
 def test_a_group_keeps_an_owner_as_long_as_it_has_members(store: GroupStore) -> None:
-    before = store.rows()
+    before = store.data_rows()
     store.create("ada", "bob")
 
     leave = removal("ada", actor_id="ada")
@@ -266,7 +266,7 @@ def test_a_group_keeps_an_owner_as_long_as_it_has_members(store: GroupStore) -> 
     assert store.remove("ada", actor_id="ada").removed == 1
     assert store.remove("bob", actor_id="bob").removed == 1
     store.forget_former_members()
-    assert store.rows() == before
+    assert store.data_rows() == before
 
 
 def test_roles_are_set_by_owners(store: GroupStore) -> None:

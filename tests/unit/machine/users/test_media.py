@@ -93,7 +93,7 @@ def store() -> Iterator[MediaStore]:
 
 @pytest.mark.parametrize("end", ["abort", "timeout", "unattached", "lifetime", "delete"])
 def test_every_file_removal_queues_garbage_and_leaves_no_row(store: MediaStore, end: str) -> None:
-    before = store.rows()
+    before = store.data_rows()
     name = (
         store.reserve()
         if end in ("abort", "timeout")
@@ -110,7 +110,7 @@ def test_every_file_removal_queues_garbage_and_leaves_no_row(store: MediaStore, 
     assert store.garbage() == [name]
     assert store.step(Update.STEP_COMMIT, name) is Reason.MEDIA_UPLOAD_ABORTED
     store.collect()
-    assert store.rows() == before
+    assert store.data_rows() == before
 
 
 def test_a_renewed_reservation_lasts_and_a_late_abort_keeps_the_file(store: MediaStore) -> None:

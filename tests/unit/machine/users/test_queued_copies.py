@@ -125,15 +125,15 @@ def test_an_edit_skips_a_user_who_has_cleared_the_message(
 
 def test_clear_marker_spares_scheduled_messages_and_expires(store) -> None:
     store.send("m", deliver_time={"seconds": store.now_ms // 1_000 + 60})
-    before = set(store.rows())
+    before = set(store.data_rows())
     store.clear("bob", "ada")
-    added = set(store.rows()) - before
+    added = set(store.data_rows()) - before
     store.settle(DAY_MS - 1)
     store.acknowledge(1)
     edit(store)
     assert queued(store, "bob", "phone") == [("edited", b"new")]
     store.settle(1)
-    assert not added & set(store.rows())
+    assert not added & set(store.data_rows())
     store.clear("bob", "ada")
     erase(store, "bob")  # the fixture finds a timer that is left
 
