@@ -10,7 +10,7 @@ import signal
 import ssl
 import subprocess
 from collections.abc import Callable, Iterator
-from contextlib import ExitStack
+from contextlib import ExitStack, contextmanager
 from functools import partial
 from pathlib import Path
 from typing import Any
@@ -87,7 +87,7 @@ def token(site: Site) -> str:
 @pytest.fixture(scope="module")
 def browser() -> Iterator[Any]:
     with playwright.sync_playwright() as started:
-        browser = started.chromium.launch(executable_path=requirements.browser())
+        browser = started.chromium.launch(executable_path=requirements.browser(), args=["--disable-gpu"])
         yield browser
         browser.close()
 
@@ -153,12 +153,11 @@ def visit(new_context: Callable[..., Any]) -> Iterator[Callable[[str], Any]]:
         yield open_page
 
 
-@pytest.fixture
-def page(new_context: Callable[..., Any], login: Any) -> Iterator[Any]:
-    """A page of theirs. Whatever the browser complains of fails the test, such as what its policy does not
-    let it load."""
-    context = new_context(storage_state=login)
-    page, complaints = context.new_page(), list[str]()
+@contextmanager
+def watched(context: Any) -> Iterator[Any]:
+    """Closes a browser context after use. Any complaint of the browser fails the test, such as a resource
+    that the page's policy does not allow."""
+    complaints: list[str] = []
 
     def complain(message: Any) -> None:
         # A page may say that something was not found, or not done; what it is made of has to be there.
@@ -166,11 +165,25 @@ def page(new_context: Callable[..., Any], login: Any) -> Iterator[Any]:
         if message.type in ("error", "warning") and not is_page:
             complaints.append(message.text)
 
-    page.on("console", complain)
-    page.on("pageerror", lambda error: complaints.append(str(error)))
-    yield page
-    context.close()
+    context.on("console", complain)
+    context.on("weberror", lambda error: complaints.append(str(error.error)))
+    with context:
+        yield context
     assert complaints == []
+
+
+@pytest.fixture
+def page(new_context: Callable[..., Any], login: Any) -> Iterator[Any]:
+    """A page of the administrator."""
+    with watched(new_context(storage_state=login)) as context:
+        yield context.new_page()
+
+
+@pytest.fixture(scope="module")
+def tabs(new_context: Callable[..., Any], login: Any) -> Iterator[list[Any]]:
+    """Three tabs of the administrator. Tests share them, because each new tab starts a process."""
+    with watched(new_context(storage_state=login)) as context:
+        yield [context.new_page() for _ in range(3)]
 
 
 def test_console_page_updates_after_a_leader_failure(
@@ -444,8 +457,7 @@ def test_every_action_has_a_case() -> None:
     assert CASES.keys() == ACTIONS.keys()
 
 
-def open_preview(context: Any, case: Case, url: str) -> Any:
-    page = context.new_page()
+def open_preview(page: Any, case: Case, url: str) -> Any:
     page.goto(url)
     for label, value in case.typed.items():
         page.get_by_label(label).fill(value)
@@ -460,7 +472,9 @@ def after_outage(site: Site, new_context: Callable[..., Any], login: Any) -> dic
     """Confirms every action during one outage. Returns the text and the field values of each page after a
     reload, once the cluster is back."""
     with new_context(storage_state=login) as context, site.cleanup:
-        tabs = {name: open_preview(context, case, case.prepare(site)) for name, case in CASES.items()}
+        tabs = {
+            name: open_preview(context.new_page(), case, case.prepare(site)) for name, case in CASES.items()
+        }
         before = site.console_writes()
         with site.without_quorum():
             for tab in tabs.values():  # all wait for the console's timeout together
@@ -480,7 +494,7 @@ def after_outage(site: Site, new_context: Callable[..., Any], login: Any) -> dic
 
 
 @pytest.mark.parametrize("name", CASES)
-def test_an_action_is_applied_once(name: str, site: Site, after_outage: Any, page: Any) -> None:
+def test_an_action_is_applied_once(name: str, site: Site, after_outage: Any, tabs: list[Any]) -> None:
     case, (text, values) = CASES[name], after_outage[name]
     assert "lost its quorum" in text
     assert "The action was not applied." in text
@@ -488,8 +502,10 @@ def test_an_action_is_applied_once(name: str, site: Site, after_outage: Any, pag
 
     with site.cleanup:
         url = case.prepare(site)
-        first, independent = (open_preview(page.context, case, url) for _ in range(2))
-        page.goto(first.url)
+        first, independent, duplicate = tabs
+        open_preview(first, case, url)
+        open_preview(independent, case, url)
+        duplicate.goto(first.url)
         before = site.console_writes()
         confirm(first)
         assert case.outcome in text_of(first)
@@ -501,7 +517,7 @@ def test_an_action_is_applied_once(name: str, site: Site, after_outage: Any, pag
         assert case.outcome in text_of(first)
         first.go_back()
         assert case.outcome in text_of(first)
-        confirm(page)
+        confirm(duplicate)
         confirm(independent)
         assert "was not applied" in text_of(independent)
         assert site.console_writes() == applied
