@@ -49,6 +49,7 @@ def add_user(client: SyncClient) -> None:
     client.messages.send("bob", to="cyd", media=photo, keep_history=True)
     for _ in range(3):
         client.messages.send("ann", group="family", text="dinner?", keep_history=True)
+    client.messages.send("ann", to="bob", text="call me", keep_history=True)  # the group is muted
     outcomes = {
         "old-phone": PushOutcome.TOKEN_INVALID,
         "phone": PushOutcome.SENT,
