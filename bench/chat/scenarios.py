@@ -187,14 +187,14 @@ def fan_out(run: Round) -> Cases:
 
 
 def online_channel(run: Round) -> Cases:
-    """One post to a channel whose members are online, and only acknowledge it."""
+    """One post to a channel whose members are online, and only acknowledge it. The CPU time includes that of
+    the idle connections, whose periodic work is too uneven to subtract."""
     members = run.options.online_subscribers
     with run.started(members) as (servers, load):
         load.do("connect", users=members)
         load.do("channel", users=members)
         load.do("broadcast")  # warm-up
         time.sleep(2 * FLUSH_S)  # until the connections of the login's REST calls are closed
-        idle = run.idle_cores(servers)
         run.announce(servers, load)
         meter, reports = CpuMeter(servers.pids), []
         for _ in range(CHANNEL_POSTS):
@@ -202,9 +202,7 @@ def online_channel(run: Round) -> Cases:
             reports.append(load.do("broadcast"))
             time.sleep(FLUSH_S)
         each_ms = meter.elapsed_s / CHANNEL_POSTS * 1e3
-        figures = _cpu(
-            servers, {pid: (now - idle[pid]) * each_ms for pid, now in meter.cores().items()}, "ms"
-        )
+        figures = _cpu(servers, {pid: now * each_ms for pid, now in meter.cores().items()}, "ms")
         figures["all delivered, ms"] = median(each.completed.max_ms for each in reports)
         yield f"{members:,} members", figures | _verdict(load)
 
