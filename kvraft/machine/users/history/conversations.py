@@ -8,7 +8,7 @@ from itertools import islice
 
 from kvraft.api.protowire import Reader, Writer
 from kvraft.machine import fields
-from kvraft.machine.users.core import keys, placement
+from kvraft.machine.users.core import channel_rows, keys, placement
 from kvraft.machine.users.history import (
     conversation_rows,
     entries,
@@ -184,7 +184,10 @@ class Conversation:
                 self.state, keys.owner_of_row(self.place.owner), peer_id, group_id
             ),
         )
-        summary.MergeFromString(self.state.get(self.place.prefix(DROPPED)) or b"")
+        dropped = self.state.get(self.place.prefix(DROPPED))
+        # In a channel it would name subscribers to a sender who may no longer be an admin.
+        if dropped and not (group_id and channel_rows.is_channel(self.state, group_id)):
+            summary.MergeFromString(dropped)
         return summary
 
 

@@ -115,6 +115,16 @@ def test_a_subscriber_who_blocks_the_author_gets_no_post(store: Store) -> None:
     assert store.ids("bob") == []
 
 
+def test_the_end_of_a_block_reveals_no_subscriber_to_a_former_admin(store: Store) -> None:
+    store.set_role("user1", group_rows.ADMIN)
+    store.block("bob", "user1", groups=True)
+    store.post("user1", GROUP, "one")
+    store.settle()
+    store.set_role("user1", group_rows.MEMBER)
+    store.unblock("bob", "user1")
+    assert "bob" not in str(store.conversation("user1", GROUP).summary())
+
+
 def test_a_promoted_subscriber_gets_the_pending_posts_before_their_own(store: Store) -> None:
     store.post("ada", GROUP, "one")
     store.set_role("bob", group_rows.ADMIN)
