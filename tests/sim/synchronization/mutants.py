@@ -70,7 +70,7 @@ MUTANTS = (
         3,
         _mutant(
             "entries are found only by revision",
-            _edit(synchronization, "_add_changed_entries", "0 if has_delays else ", ""),
+            _edit(synchronization, "_add_changed_entries", "0 if _has_delays(conversation) else ", ""),
         ),
     ),
 )

@@ -20,7 +20,7 @@ from kvraft.api.errors import RequestError
 from kvraft.api.limits import CURSOR_AGE_MS_MAX, DAY_MS, SYNCHRONIZED_ENTRIES_MAX
 from kvraft.api.reasons import Reason
 from kvraft.api.shards import shard_of
-from kvraft.machine.users.core import group_rows, keys, pending_effects, placement
+from kvraft.machine.users.core import channel_rows, group_rows, keys, pending_effects, placement
 from kvraft.machine.users.core.rows import first_revision
 from kvraft.machine.users.history import (
     conversation_rows,
@@ -417,7 +417,10 @@ def _add_markers(change: ConversationChange, conversation: Conversation, user_id
 def _has_delays(conversation: Conversation) -> bool:
     """Returns whether an entry can arrive after a cursor that is above its revision, as one from another cell
     or a channel's post does."""
-    return conversation.view.active_revision > 0 or placement.table(conversation.state) is not None
+    if placement.table(conversation.state) is not None:
+        return True
+    _, group_id = conversation_rows.ids_of(conversation.place.name)
+    return bool(group_id) and channel_rows.is_channel(conversation.state, group_id)
 
 
 def _appended_after(state: history_reads.Metered, conversation: Conversation, since: Position) -> int:
@@ -436,7 +439,6 @@ def _add_changed_entries(
 ) -> bool:
     """Adds the appended and the revised entries. If they do not fit into one change, adds none and returns
     False."""
-    has_delays = _has_delays(conversation)
     first_ms = since.clock_ms - journal.LATE_MS
     appended: set[int] = set()
 
@@ -444,7 +446,7 @@ def _add_changed_entries(
         """Yields the appended entries, newest first. A late one from another cell is found by its time."""
         if conversation.view.listed_revision() <= since.revision:
             return
-        for entry in conversation.entries(0 if has_delays else since.revision, reverse=True):
+        for entry in conversation.entries(0 if _has_delays(conversation) else since.revision, reverse=True):
             if (
                 entry.revision <= since.revision
                 and entry.accept_ms < first_ms

@@ -80,6 +80,16 @@ def test_a_device_that_synchronizes_before_its_turn_still_gets_the_post(store: S
     assert change.group.broadcast
 
 
+def test_an_admins_own_post_hides_no_delayed_one_from_their_other_devices(store: Store) -> None:
+    store.set_role("bob", group_rows.ADMIN)
+    store.post("ada", GROUP, "one")
+    cursor = store.synchronize().cursor
+    store.settle()
+    store.post("bob", GROUP, "two")
+    (change,) = store.synchronize(cursor).changes
+    assert texts(change.entries) == ["one", "two"]
+
+
 def test_a_new_subscriber_reads_the_current_text_of_earlier_posts_as_read(store: Store) -> None:
     store.post("ada", GROUP, "one")
     store.edit("ada", GROUP, "one", "edited")
