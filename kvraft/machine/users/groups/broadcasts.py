@@ -86,9 +86,11 @@ def refusal(space: UserSpace, group_id: str) -> Failed | None:
 def _waiting_for(state: StateReader, group_id: str, user_id: str) -> list[_Broadcast]:
     """Returns the broadcasts that have yet to reach a user."""
     channel, reader = channel_rows.find(state, group_id), channel_rows.reader(state, group_id, user_id)
-    found = [_Broadcast(group_id, *each) for each in channel_rows.broadcasts(state, group_id)]
+    first = reader.next_number
     if channel_rows.position_of(user_id) <= channel.position:
-        del found[0]
+        oldest, _ = next(channel_rows.broadcasts(state, group_id))
+        first = max(first, oldest + 1)
+    found = (_Broadcast(group_id, *each) for each in channel_rows.broadcasts(state, group_id, first))
     return [each for each in found if each.is_for(reader) and not each.stored.left]
 
 

@@ -296,3 +296,17 @@ def _rows_read(subscribers: int) -> dict[str, int]:
 
 def test_no_command_reads_more_in_a_larger_channel() -> None:
     assert _rows_read(60) == _rows_read(10)
+
+
+def test_a_post_reads_no_more_behind_a_backlog(store: Store) -> None:
+    scan, rows = store.state.scan, []
+
+    def rows_read_by_post(name: str) -> int:
+        rows.clear()
+        store.post("ada", GROUP, name)
+        return sum(row_key.startswith(channel_rows.key(GROUP)) for row_key in rows)
+
+    store.state.scan = lambda *bounds, **order: (rows.append(row[0]) or row for row in scan(*bounds, **order))
+    counts = [rows_read_by_post(f"post{number}") for number in range(10)]
+    assert channel_rows.find(store.state, GROUP).count == 10
+    assert counts[-1] == counts[1]
