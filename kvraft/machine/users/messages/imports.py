@@ -87,7 +87,10 @@ def _reads(request: ImportHistoryRequest) -> Callable[[StateReader], None]:
 
 
 def _participants(state: StateReader, request: ImportHistoryRequest) -> list[str]:
-    return group_rows.member_ids(state, request.group_id) if request.group_id else [request.peer_id]
+    if not request.group_id:
+        return [request.peer_id]
+    is_refused = channel_rows.is_channel(state, request.group_id)
+    return [] if is_refused else group_rows.member_ids(state, request.group_id)
 
 
 def _follows(request: ImportHistoryRequest) -> list[tuple[str, str]]:

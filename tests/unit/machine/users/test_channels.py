@@ -8,6 +8,7 @@ from typing import Any
 import pytest
 
 from kvraft.api.reasons import Reason
+from kvraft.machine.users.commands import COMMANDS
 from kvraft.machine.users.core import channel_rows, group_rows, keys, timers
 from kvraft.machine.users.groups import broadcasts
 from kvraft.machine.users.history import journal
@@ -203,6 +204,11 @@ def _update(**fields: Any) -> group_pb2.UpdateGroupRequest:
 )
 def test_what_channels_lack_is_refused(store: Store, kind: str, request_of: Callable[[Store], Any]) -> None:
     assert store.refused(kind, request_of(store)) == Reason.CHANNEL_UNSUPPORTED
+
+
+def test_a_refused_import_waits_for_no_subscriber(store: Store) -> None:
+    request = history_pb2.ImportHistoryRequest(group_id=GROUP)
+    assert not COMMANDS["import_history"].awaits(store.state, request)
 
 
 def test_a_group_cannot_become_a_channel() -> None:
