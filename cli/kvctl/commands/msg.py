@@ -216,7 +216,8 @@ def queue(settings: Settings, *, user_id: str, device_id: str, consistency: Cons
     """
     with connect(settings) as client:
         found = client.messages.queue(user_id, device_id, consistency=consistency)
-    rows = asdict(found.queue).items()
+    omitted = () if found.queue.jobs else ("jobs", "job_bytes")
+    rows = [(name, value) for name, value in asdict(found.queue).items() if name not in omitted]
     show(settings, found, *(f"{name:<14}{value}" for name, value in rows))
 
 

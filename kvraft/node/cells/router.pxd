@@ -1,5 +1,7 @@
 cimport cython
 
+from kvraft.api.protowire cimport Writer
+from kvraft.machine cimport fields
 from kvraft.machine.results cimport Answer
 from kvraft.node.cells.parts cimport Order, Part
 
