@@ -29,7 +29,7 @@ def test_users_create_follow_and_post_to_a_channel(cluster: LocalCluster, gatewa
     ann.does(post("earlier"))
     assert bob.does(group_pb2.AddGroupMembersRequest(user_ids=[bob.id], **news)).group.member_count == 2
     assert bob.tries(post("reply")).reason == "NOT_ADMIN"
-    assert bob.tries(group_pb2.ListGroupMembersRequest(**news)).reason == "NOT_ADMIN"
+    assert bob.tries(group_pb2.ListGroupMembersRequest(**news)).reason == "FORBIDDEN"
     assert len(ann.does(group_pb2.ListGroupMembersRequest(**news)).members) == 2
 
     ann.does(post("later"))

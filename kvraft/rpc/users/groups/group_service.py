@@ -46,7 +46,8 @@ class GroupServicer(UserService):
         state = await self._fresh(request.consistency, request.min_revision, page.revision)
         self._check_member(request.group_id)
         if _is_subscriber(state, _group(state, request.group_id)):
-            raise RequestError.of(Reason.NOT_ADMIN)
+            # As for a user outside the group, which clients already take as an empty list.
+            raise RequestError(Reason.FORBIDDEN, "only the admins of a channel can list its members")
         header = self._header()
         members, token = page.take(
             group_rows.members(state, request.group_id, page.after_id),

@@ -245,7 +245,7 @@ def test_only_admins_see_the_members_and_the_progress(channel: Channel) -> None:
     seen = channel.ask(READER, get)
     assert seen.group.member_count == 3
     assert not seen.pending_posts
-    assert (channel.ask(READER, members)).reason == "NOT_ADMIN"
+    assert (channel.ask(READER, members)).reason == "FORBIDDEN"
 
 
 def test_a_lookup_reports_a_pending_post_as_in_transit(channel: Channel) -> None:
