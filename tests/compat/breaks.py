@@ -36,7 +36,7 @@ BREAKS: Breaks = {
     "`ttl_s`": {"transcripts": r"\n- 1 keys were attached to leases"},
     "`kvctl user audit`": {"surface": r"^removed: command kvctl user audit\b"},
     "`--member`": {"surface": r" kvraft .* --member (VALUE|REPEATED)$|config members$|KVRAFT_MEMBERS$"},
-    "`Chat`": {"chat": r"^Chat_input: .*: lostMessages, dismissLostMessages, unsentChanges, dismissChange$"},
+    "`Chat`": {"chat": r"^Chat_input: .*: lostMessages, dismissLostMessages, \w+, \w+, and 2 more\.$"},
     "`AppState.currentState`": {"chat": r"(?s)^(AppState|ConnectOptions)_output: .*currentState"},
 }
 """By words of a row in the changelog's table: for each check that finds the break, a regular expression that

@@ -167,6 +167,12 @@ class Device:
         await self.press("Create group")
         await expect(self.page.locator("#chat-title")).to_have_text(title)
 
+    async def submit_channel(self, name: str, button: str) -> None:
+        await self.press("New chat")
+        await self.press("Follow or create a channel")
+        await self.dialog.get_by_label("Channel name").fill(name)
+        await self.press(button)
+
     async def choose(self, dialog: str, option: str, *, checked: bool = True) -> None:
         """Sets a checkbox or radio button in a dialog, and waits until the cluster has accepted it."""
         await self.press(dialog)

@@ -10,6 +10,7 @@ from collections.abc import Awaitable, Callable, Iterator
 from contextlib import AsyncExitStack
 from dataclasses import dataclass
 from itertools import count
+from pathlib import Path
 from typing import Any
 
 import pytest
@@ -17,6 +18,7 @@ import pytest
 from kvraft.client import Client
 from tests.cluster.support.fronts import bearer
 from tests.cluster.support.harness import Cluster, eventually
+from tests.compat.releases import unpack
 from tests.docs.messenger import NEEDS_CHROMIUM, PHOTO, Device, WebApp, expect
 from tests.docs.network import Network
 from tests.docs.scripted_gateway import ScriptedGateway
@@ -28,6 +30,16 @@ MIDI = b"MThd\0\0\0\6\0\0\0\1\0\x60MTrk\0\0\0\4\0\xff\x2f\0"
 SCRIPT = b"<script>alert(1)</script>"
 POST_WITH_COOKIES = "(url) => fetch(url, { method: 'POST', mode: 'no-cors', credentials: 'include' })"
 CAN_READ = "(url) => fetch(url, { credentials: 'include' }).then(() => true, () => false)"
+SHOW_CHANNEL = """async ([token, groupId]) => {
+    const { connect } = await import("/released.js");
+    window.chat = await connect({ getToken: () => token });
+    window.channel = chat.conversation({ groupId });
+    window.errors = new Set();
+    chat.status.subscribe(({ error }) => error && errors.add(error.reason));
+    channel.timeline.subscribe(({ messages }) => document.body.replaceChildren(messages.map((m) => m.text)));
+    channel.members.subscribe(() => {});
+    channel.typing();
+}"""
 _NUMBERS = count()
 
 
@@ -446,6 +458,82 @@ def test_a_group_has_a_name_also_after_leaving_it(play: Play) -> None:
         )
         tablet = await scene.site.open(scene.ann, device="tablet")
         await expect(tablet.titles).to_have_text(["Hike"])
+
+    play(story)
+
+
+def test_a_channel_is_created_followed_and_left(play: Play) -> None:
+    async def story(scene: Scene) -> None:
+        name = f"<i>news of {scene.ann}"
+        ann, bob = await asyncio.gather(scene.site.open(scene.ann), scene.site.open(scene.bob))
+        await bob.submit_channel(name, "Follow")
+        await expect(bob.dialog.locator(".error")).to_have_text("There is no such group or channel.")
+        await ann.submit_channel(name, "Create")
+        await expect(ann.subtitle).to_have_text("1 subscriber")
+        await ann.queue(["first", "second"])
+        await ann.has_receipt("second", "Sent")
+
+        await bob.press("Create")
+        await expect(bob.dialog.locator(".error")).to_have_text("That name is taken.")
+        await bob.press("Follow")
+        await expect(bob.texts).to_have_text(["first", "second"])
+        await expect(bob.subtitle).to_have_text("2 subscribers")
+        await expect(bob.page.locator("#obstacle")).to_contain_text("Only admins can send")
+        await bob.choose("Details", "Mute notifications")
+        await bob.page.go_back()
+        await bob.has_unread(name, 0)
+
+        await ann.act("first", "Edit")
+        await ann.say("corrected")
+        await ann.act("second", "Delete")
+        await ann.press("Delete for everyone")
+        await ann.attach("photo.png", "image/png", PHOTO.read_bytes())
+        await bob.has_unread(name, 1)
+        await bob.select(name)
+        await expect(bob.page.get_by_alt_text(f"Photo from {scene.ann}")).to_have_js_property(
+            "naturalWidth", 1_100
+        )
+        await expect(bob.texts).to_have_text(["corrected"])
+        await expect(bob.page.locator("#chat-muted").get_by_label("Muted")).to_be_visible()
+        await bob.has_unread(name, 0)
+
+        await bob.press("Details")
+        await bob.press("Leave channel")
+        await bob.press("Leave")
+        await expect(bob.page.locator("#obstacle")).to_contain_text("no longer a member of this channel")
+        await ann.say("missed")
+        await ann.has_receipt("missed", "Sent")
+        await bob.submit_channel(name, "Follow")
+        await expect(bob.texts).to_have_text(["corrected", "missed"])
+        await ann.has_receipt("corrected", "Sent")
+        for device in (ann, bob):
+            await expect(device.page.locator("#connection")).to_have_text("Connected")
+
+    play(story)
+
+
+@pytest.mark.needs("releases")
+def test_the_sdk_of_0_9_shows_a_channel_without_an_error(play: Play, tmp_path: Path) -> None:
+    bundle = "kvraft/gateway/static/chat.js"
+    unpack("0.9.0", tmp_path, bundle)
+
+    async def story(scene: Scene) -> None:
+        client, name = scene.client, f"news of {scene.ann}"
+        for user_id in (scene.ann, scene.bob):
+            await client.sessions.register_device(user_id, "phone")
+        await client.groups.create(name, scene.ann, broadcast=True)
+        await client.messages.send(scene.ann, group=name, text="first", keep_history=True)
+        await client.groups.add(name, [scene.bob])
+
+        page = await (await scene.site.browser.new_profile(bypass_csp=True)).new_page()
+        await page.route("**/released.js", lambda route: route.fulfill(path=tmp_path / bundle))
+        await page.goto(f"http://localhost:{scene.site.gateway_ports[0]}/livez")
+        await page.evaluate(SHOW_CHANNEL, [scene.site.cluster.user_token(scene.bob), name])
+        await expect(page.locator("body")).to_have_text("first")
+        await client.messages.send(scene.ann, group=name, text="second", keep_history=True)
+        await expect(page.locator("body")).to_have_text("first,second")
+        await page.evaluate("channel.mute().then(() => channel.leave())")
+        assert await page.evaluate("[...errors]") == []
 
     play(story)
 

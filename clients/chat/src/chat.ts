@@ -319,6 +319,16 @@ export async function assemble(
       await tabs.run("createGroup", groupId, title, userIdsOf(memberIds), randomId());
       return conversation(keyOf({ groupId }));
     },
+    async createChannel({ title, open = false, groupId = randomId() }) {
+      check(typeof open === "boolean", "`open` must be true or false.");
+      await tabs.run("createChannel", groupId, title, open, randomId());
+      return conversation(keyOf({ groupId }));
+    },
+    async joinChannel(groupId) {
+      check(isString(groupId) && groupId, "Pass the channel's ID.");
+      await tabs.run("joinChannel", groupId);
+      return conversation(keyOf({ groupId }));
+    },
     setContact: (contactId, { name = "" } = {}) => tabs.run("setContact", contactId, name),
     removeContact: (contactId) => tabs.run("removeContact", contactId),
     async setBlocked(peerId, isBlocked, options) {

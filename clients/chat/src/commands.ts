@@ -6,10 +6,12 @@ import { base64Encode } from "@bufbuild/protobuf/wire";
 import { check } from "./arguments.js";
 import { backoff, randomId } from "./async.js";
 import { changeOfMessage, messageGone, nextPosition, withText } from "./changes.js";
+import { checkNoChannel, postRefusal } from "./channels.js";
 import type { Engine, Link } from "./engine.js";
 import { ChatError } from "./errors.js";
 import { asChatError, errorOfRow, ignoring, inDoubt, mayBeApplied, storageError } from "./failures.js";
 import { BlockScope } from "./gen/kvraft/v1/contact_pb.js";
+import type { Group } from "./gen/kvraft/v1/group_pb.js";
 import { ContentType } from "./gen/kvraft/v1/message_pb.js";
 import { isLoggedOut, revocationOf } from "./logout.js";
 import { dismissLosses } from "./losses.js";
@@ -29,6 +31,7 @@ import {
   plaintextsOf,
   type Ref,
   type RequestRow,
+  STALE,
   STATUS,
   UNSENT_CHANGES,
   UNSENT_REACTIONS,
@@ -115,6 +118,7 @@ export class Commands {
 
   async react(key: string, ref: Ref, value: string): Promise<void> {
     const { store, userId } = this.#engine.model;
+    checkNoChannel(this.#engine.model.conversation(key), "reactions");
     if (!store.isOpen(key)) await store.open([key]);
     const queued = store.get(OUTBOX, String(ref));
     if (queued?.conversation === key) store.set(OUTBOX, queued.id, { ...queued, reaction: value });
@@ -130,6 +134,7 @@ export class Commands {
 
   async listReactions(key: string, ref: Ref, pageToken: string): Promise<ReactionPage> {
     const { store, userId } = this.#engine.model;
+    checkNoChannel(this.#engine.model.conversation(key), "reactions");
     await store.open([key]);
     const revision = typeof ref === "number" ? ref : store.entries(key).find(ref, userId)?.revision;
     if (!revision) return { reactions: [] };
@@ -154,7 +159,12 @@ export class Commands {
     memberId: string | undefined,
     mustEncrypt: boolean,
   ): Promise<void> {
-    if (mustEncrypt || this.#engine.encryption?.encrypts(idOf(key))) {
+    const conversation = this.#engine.model.conversation(key);
+    const encrypts = mustEncrypt || Boolean(this.#engine.encryption?.encrypts(idOf(key)));
+    if (memberId) checkNoChannel(conversation, "messages between its members");
+    const refusal = postRefusal(conversation, encrypts);
+    if (refusal) throw refusal;
+    if (encrypts) {
       const body = { contentType: ContentType.OPAQUE, payload: base64Encode(payload) };
       return this.#request(messageId, {
         id: messageId,
@@ -169,7 +179,8 @@ export class Commands {
     });
   }
 
-  directory(key: string): Promise<Directory> {
+  async directory(key: string): Promise<Directory> {
+    checkNoChannel(this.#engine.model.conversation(key), "device directory");
     return this.#online((link) => readDirectory(link, key));
   }
 
@@ -178,6 +189,7 @@ export class Commands {
   }
 
   async typing(key: string): Promise<void> {
+    if (this.#engine.model.conversation(key).channel) return;
     const content = { contentType: ContentType.OPAQUE, payload: utf8(TYPING_PAYLOAD) };
     const message = { messageId: randomId(), destination: destinationOf(key), ...content };
     await this.#engine.link?.socket.call("SendMessage", { message, ephemeral: true });
@@ -294,16 +306,17 @@ export class Commands {
   }
 
   createGroup(groupId: string, title: string, memberIds: string[], idempotencyKey: string): Promise<void> {
-    return this.#write(async ({ socket, model, userId }) => {
-      const { group } = await socket.call("CreateGroup", {
-        group: { groupId, title, membershipEvents: true },
-        ownerId: userId,
-        memberIds: memberIds.filter((id) => id !== userId),
-        requestId: { idempotencyKey: utf8(idempotencyKey) },
-      });
-      // The user's cell may learn of the group only after the response.
-      const membership = { role: "owner", adminsOnly: false, revision: Number(group?.modRevision) } as const;
-      if (!model.conversation(`g${groupId}`).group) model.update(`g${groupId}`, { title, group: membership });
+    return this.#create({ groupId, title, membershipEvents: true }, memberIds, idempotencyKey);
+  }
+
+  createChannel(groupId: string, title: string, open: boolean, idempotencyKey: string): Promise<void> {
+    return this.#create({ groupId, title, broadcast: true, open }, [], idempotencyKey);
+  }
+
+  joinChannel(groupId: string): Promise<void> {
+    return this.#write(async ({ socket, userId }) => {
+      const { group } = await socket.call("AddGroupMembers", { groupId, userIds: [userId], actorId: userId });
+      this.#noteJoin(group, "member");
     });
   }
 
@@ -313,13 +326,11 @@ export class Commands {
   }
 
   addMembers(groupId: string, userIds: string[]): Promise<void> {
-    return this.#write(({ socket, userId }) => socket.call("AddGroupMembers", { groupId, userIds, actorId: userId }));
+    return this.#changeMembers("AddGroupMembers", groupId, userIds);
   }
 
   removeMembers(groupId: string, userIds: string[]): Promise<void> {
-    return this.#write(({ socket, userId }) =>
-      socket.call("RemoveGroupMembers", { groupId, userIds, actorId: userId }),
-    );
+    return this.#changeMembers("RemoveGroupMembers", groupId, userIds);
   }
 
   setRole(groupId: string, userId: string, role: Role): Promise<void> {
@@ -333,7 +344,9 @@ export class Commands {
     try {
       await this.removeMembers(groupId, [userId]);
     } catch (error) {
-      if (asChatError(error).reason !== "LAST_OWNER") throw error;
+      // A channel must not pass to an arbitrary subscriber.
+      const { channel } = this.#engine.model.conversation(`g${groupId}`);
+      if (asChatError(error).reason !== "LAST_OWNER" || channel) throw error;
       const members = await this.#online(({ socket }) => listMembers(socket, groupId));
       const [successor] = members
         .filter((member) => member.userId !== userId)
@@ -405,6 +418,32 @@ export class Commands {
     } finally {
       if (!store.get(UNSENT_REQUESTS, id)?.sealed) store.set(UNSENT_REQUESTS, id, undefined);
     }
+  }
+
+  #create(fields: RequestOf<"CreateGroup">["group"], memberIds: string[], idempotencyKey: string): Promise<void> {
+    return this.#write(async ({ socket, userId }) => {
+      const { group } = await socket.call("CreateGroup", {
+        group: fields,
+        ownerId: userId,
+        memberIds: memberIds.filter((id) => id !== userId),
+        requestId: { idempotencyKey: utf8(idempotencyKey) },
+      });
+      this.#noteJoin(group, "owner");
+    });
+  }
+
+  /** Shows a new membership at once, because the user's cell may learn of it only after the response. */
+  #noteJoin(group: Group | undefined, role: Role): void {
+    const { model } = this.#engine;
+    if (group && !model.conversation(`g${group.groupId}`).group) model.setGroup(`g${group.groupId}`, group, role);
+  }
+
+  async #changeMembers(method: "AddGroupMembers" | "RemoveGroupMembers", groupId: string, userIds: string[]) {
+    const { model } = this.#engine;
+    await this.#write(({ socket, userId }) => socket.call(method, { groupId, userIds, actorId: userId }));
+    // Synchronize does not report a channel's new count.
+    const { channel, group } = model.conversation(`g${groupId}`);
+    if (channel && group) model.store.set(STALE, `g${groupId}`, "all");
   }
 
   #updateGroup(groupId: string, paths: string[], fields: object): Promise<void> {

@@ -4,7 +4,8 @@
 
 import { serverNow } from "./clock.js";
 import { seenThrough } from "./entries.js";
-import type { Conversation, ConversationChange, ReadMarker } from "./gen/kvraft/v1/history_pb.js";
+import type { Group } from "./gen/kvraft/v1/group_pb.js";
+import type { Conversation, ConversationChange, GroupSummary, ReadMarker } from "./gen/kvraft/v1/history_pb.js";
 import { ContentType, type Delivery, type Reactions } from "./gen/kvraft/v1/message_pb.js";
 import { Plaintexts, plaintextOf } from "./plaintexts.js";
 import { mergeReactions, reactionsOf } from "./reactions.js";
@@ -30,6 +31,7 @@ import {
   UNSENT_READS,
 } from "./records.js";
 import type { Store } from "./store.js";
+import type { Role } from "./types.js";
 import {
   DEDUPLICATION_MS,
   type Entry,
@@ -180,15 +182,27 @@ export class Model {
     this.update(key, settingsOf(change.settings));
     if (group) {
       const role = ROLES.find((name) => group.role === `GROUP_ROLE_${name.toUpperCase()}`) ?? "member";
-      const { title, adminsOnly, modRevision } = group;
-      const disappearAfter = millisOf(group.disappearAfter);
-      this.update(key, { title, disappearAfter, group: { role, adminsOnly, revision: Number(modRevision) } });
+      this.setGroup(key, group, role);
     } else if (key[0] === "g") {
       const title = rowOf(conversation?.lastEntry ?? { revision: 0n })?.title ?? this.conversation(key).title ?? "";
       this.update(key, { title, group: undefined });
       this.store.set(MEMBERS, key, undefined);
       this.#dropReactions(key);
     }
+  }
+
+  /** Applies the fields of a group in which the user has a role. */
+  setGroup(key: string, fields: Group | GroupSummary, role: Role): void {
+    const { title, adminsOnly, modRevision, broadcast, open, memberCount: subscriberCount } = fields;
+    const known = this.conversation(key).channel;
+    const isSame = known?.open === open && known.subscriberCount === subscriberCount;
+    const channel = isSame ? known : { open, subscriberCount };
+    this.update(key, {
+      title,
+      disappearAfter: millisOf(fields.disappearAfter),
+      group: { role, adminsOnly, revision: Number(modRevision) },
+      channel: broadcast ? channel : undefined,
+    });
   }
 
   /** Applies the last entry and the unread count of a listed conversation. */

@@ -3,9 +3,11 @@
 import { base64Encode } from "@bufbuild/protobuf/wire";
 import { Alarm, backoff } from "./async.js";
 import { pendingChanges, requestEncryptedEdit, sendChange } from "./changes.js";
+import { postRefusal } from "./channels.js";
 import { serverNow } from "./clock.js";
 import { ChatError } from "./errors.js";
 import { asChatError, errorRow, ignoring, inDoubt, mayBeApplied, THROTTLED } from "./failures.js";
+import { loadGroup } from "./reads.js";
 import {
   type ChangeRow,
   FAULTS,
@@ -131,8 +133,11 @@ export class Outbox {
     if (!this.#store.isOpen(key)) return this.#store.open([key]);
     if (!row.discarded && this.#store.entries(key).find(row.id, this.#session.userId))
       return Promise.resolve(this.#session.model.dequeue(row.id));
-    const upload = isUploading(row) ? this.#uploads.advance(row, this.#session) : undefined;
     const wasAttempted = Boolean(row.attemptTime || row.isInDoubt);
+    // After an attempt, only the server knows whether it has the message.
+    const refusal = !wasAttempted && postRefusal(this.#session.model.conversation(key), Boolean(row.secret));
+    if (refusal) return Promise.resolve(this.#update(row.id, { error: errorRow(refusal) }));
+    const upload = isUploading(row) ? this.#uploads.advance(row, this.#session) : undefined;
     const step = upload ?? (row.discarded ? this.#retract(row) : this.#track(row.id, wasAttempted, this.#send(row)));
     const settled = step.catch((error) => {
       const final = this.#final(error);
@@ -223,11 +228,20 @@ export class Outbox {
     const { socket, model, userId, deviceId } = this.#session;
     const { id, conversation: key } = row;
     const message = { messageId: id, senderId: userId, senderDeviceId: deviceId, destination: destinationOf(key) };
-    const { header, acceptTime, duplicate } = await socket.call("SendMessage", {
-      message: { ...message, ...contentOf(row.body), ...(payload && { payload }), requestReceipt: true },
-      ...sealed,
-      keepHistory: true,
-      copyToSender: key[0] === "u",
+    const send = () => {
+      const requestReceipt = !model.conversation(key).channel;
+      return socket.call("SendMessage", {
+        message: { ...message, ...contentOf(row.body), ...(payload && { payload }), requestReceipt },
+        ...sealed,
+        keepHistory: true,
+        copyToSender: key[0] === "u",
+      });
+    };
+    const { header, acceptTime, duplicate } = await send().catch(async (error) => {
+      // An SDK without channels may have stored this one as a group.
+      ignoring("CHANNEL_UNSUPPORTED")(error);
+      await loadGroup(this.#session, key);
+      return send();
     });
     model.live(() => model.confirm(row, deviceId, Number(header?.revision), millisOf(acceptTime) ?? row.time));
     if (duplicate || model.conversation(key).disappearAfter) this.#synchronizer.schedule();

@@ -6,7 +6,7 @@ import type { ConversationChange, HistoryEntry } from "./gen/kvraft/v1/history_p
 import { CONTACTS, CONTACTS_CURSOR, MEMBERS, messagesOf, PRIVACY, STALE } from "./records.js";
 import { listMembers, NOT_A_MEMBER, pages, type Session } from "./session.js";
 import { spanOf } from "./spans.js";
-import { keyOfTarget, millisOf, targetOf, VISIBILITIES } from "./wire.js";
+import { keyOfTarget, targetOf, VISIBILITIES } from "./wire.js";
 
 const HISTORY_PAGE_SIZE = 50;
 /** A timeline that lacks more entries than this starts again at the newest ones. */
@@ -108,21 +108,21 @@ export async function loadMarkers({ socket, model, userId }: Session, key: strin
   model.update(key, { lacksMarkers: undefined });
 }
 
+/** Reads a group's fields and the user's role. Only Synchronize reports the role in a channel. */
+export async function loadGroup({ socket, model, userId }: Session, key: string): Promise<void> {
+  if (!model.conversation(key).group) return;
+  const groupId = key.slice(1);
+  const { group } = (await socket.call("GetGroup", { groupId }).catch(ignoring(...NOT_A_MEMBER))) ?? {};
+  if (!group) return;
+  const members = group.broadcast ? [] : await listMembers(socket, groupId).catch(ignoring(...NOT_A_MEMBER));
+  const membership = members?.find((member) => member.userId === userId) ?? model.conversation(key).group;
+  if (membership) model.setGroup(key, group, membership.role);
+}
+
 /** Reads a `STALE` conversation again. */
 export async function refresh(session: Session, key: string, replay: () => void): Promise<void> {
   const { socket, model, userId } = session;
-  const membership = model.conversation(key).group;
-  if (membership) {
-    const groupId = key.slice(1);
-    const { group } = (await socket.call("GetGroup", { groupId }).catch(ignoring(...NOT_A_MEMBER))) ?? {};
-    const members = await listMembers(socket, groupId).catch(ignoring(...NOT_A_MEMBER));
-    const { role } = members?.find((member) => member.userId === userId) ?? membership;
-    if (group) {
-      const { title, adminsOnly, modRevision } = group;
-      const disappearAfter = millisOf(group.disappearAfter);
-      model.update(key, { title, disappearAfter, group: { role, adminsOnly, revision: Number(modRevision) } });
-    }
-  }
+  await loadGroup(session, key);
   await model.store.open([key]);
   const found = await socket
     .call("GetConversation", { userId, conversation: targetOf(key), omitReadMarkers: true })

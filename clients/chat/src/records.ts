@@ -2,6 +2,7 @@
 import type {
   Account,
   Attachment,
+  Channel,
   ConversationId,
   Member,
   Membership,
@@ -57,6 +58,8 @@ export interface ConversationRow {
   title?: string;
   /** Set while the user is a member. `revision` is that of the last change to the group. */
   group?: { role: Role; adminsOnly: boolean; revision: number };
+  /** Set if the group is a channel. It outlasts the membership. */
+  channel?: Channel;
   // These let a start do without the entries.
   /** Maintained by the store, as of its last write. */
   preview?: Preview;

@@ -78,7 +78,7 @@ export class Snapshots {
 
   state(key: string): ConversationState {
     const conversation = this.conversation(key);
-    const { from = Infinity, group } = conversation;
+    const { from = Infinity, group, channel } = conversation;
     const mute = changeOfMute(this.#store, key);
     const mutedUntil = (mute ? mute.until : conversation.mutedUntil) ?? 0;
     const { unsent, discarded } = this.outbox(key);
@@ -98,6 +98,7 @@ export class Snapshots {
       typing: this.#store.get(TYPING, key) ?? NOBODY,
       role: group?.role,
       adminsOnly: group?.adminsOnly ?? false,
+      ...(channel && { channel }),
     };
   }
 
@@ -145,7 +146,7 @@ export class Snapshots {
     const change = row.body && changeOfMessage(this.#store, key, id, senderId);
     const body = change?.type === "delete" ? undefined : row.body;
     const own = senderId === this.#userId && !row.system;
-    const { status, readBy } = own && body ? this.#receipts(key, revision) : NO_RECEIPTS;
+    const { status, readBy } = own && body && !conversation.channel ? this.#receipts(key, revision) : NO_RECEIPTS;
     const unread = Boolean(body) && revision > seenThrough(conversation);
     const reaction = body && this.#store.get(UNSENT_REACTIONS, entryId(key, revision));
     const plaintext = body && plaintextOf(this.#store, key, row);

@@ -3,6 +3,7 @@ import { Alarm, backoff } from "./async.js";
 import { asChatError, errorRow } from "./failures.js";
 import {
   loadContacts,
+  loadGroup,
   loadMarkers,
   loadMembers,
   loadPage,
@@ -65,6 +66,8 @@ export class Synchronizer {
   readonly #failed = new Map<string, { failures: number; retryTime: number }>();
   /** The jobs that have succeeded, of those that run once per connection. */
   readonly #done = new Set<string>();
+  /** The shown timelines whose channel's subscribers have been counted. Joins and departures cause no event. */
+  readonly #counted = new Set<Interest>();
   /** The conversations whose entries have changed since they were last trimmed. */
   readonly #changed = new Set<string>();
   /** The number of entries that have changed in each conversation since the last call. */
@@ -240,12 +243,16 @@ export class Synchronizer {
       if (!this.#done.has(name)) jobs.push([name, run]);
     };
     once("contacts", loadContacts);
-    for (const interest of this.#host.interests()) {
+    const interests = this.#host.interests();
+    for (const interest of this.#counted) if (!interests.includes(interest)) this.#counted.delete(interest);
+    for (const interest of interests) {
       const key = interest.slice(interest.indexOf(" ") + 1);
-      const { loaded, lacksMarkers, group } = model.conversation(key);
-      const hasMembers = !group || model.store.get(MEMBERS, key)?.revision === group.revision;
+      const { loaded, lacksMarkers, group, channel } = model.conversation(key);
+      const hasMembers = !group || channel || model.store.get(MEMBERS, key)?.revision === group.revision;
       if (interest.startsWith("timeline") && !loaded) jobs.push([interest, (replay) => open(session, key, replay)]);
       else if (interest.startsWith("timeline") && lacksMarkers) jobs.push([interest, () => loadMarkers(session, key)]);
+      if (interest.startsWith("timeline") && channel && !this.#counted.has(interest))
+        jobs.push([`count ${key}`, () => loadGroup(session, key).then(() => void this.#counted.add(interest))]);
       if (interest.startsWith("members") && !hasMembers) jobs.push([interest, () => loadMembers(session, key)]);
       if (interest.startsWith("account")) once("privacy", loadPrivacy);
       if (interest.startsWith("quote")) jobs.push(...this.#quoteJobs(key));

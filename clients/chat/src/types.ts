@@ -154,6 +154,10 @@ export interface Chat {
   onSilentMessage(listener: (message: SilentMessage, conversation: Conversation) => void): () => void;
   /** Creates a group that the user owns. The default `groupId` is random. */
   createGroup(group: { title: string; memberIds?: readonly string[]; groupId?: string }): Promise<Conversation>;
+  /** Creates a channel that the user owns. Any user can join an `open` one. The default `groupId` is random. */
+  createChannel(channel: { title: string; open?: boolean; groupId?: string }): Promise<Conversation>;
+  /** Subscribes the user to an open channel. Its earlier posts appear as read. */
+  joinChannel(groupId: string): Promise<Conversation>;
   /** Adds or renames a contact. Its name becomes the title of the direct conversation. */
   setContact(userId: string, contact?: { name?: string }): Promise<void>;
   /** Removes a contact. */
@@ -271,6 +275,9 @@ export type ConversationId =
  * `send`, `retry`, `discard`, `react` and `markRead` work offline, and so do `edit`, `delete`, `mute` and `unmute` (see
  * `Chat.unsentChanges`). The other methods that return a promise wait up to 10 s for a connection, and then reject with
  * `OFFLINE`.
+ *
+ * In a channel, `typing` does nothing. `react`, `listReactions`, `directory` and `sendSilent` to a member reject with
+ * `CHANNEL_UNSUPPORTED`. An encrypted message fails with that reason, and a subscriber's message with `NOT_ADMIN`.
  */
 export interface Conversation {
   /** The other user, or the group. */
@@ -279,7 +286,7 @@ export interface Conversation {
   readonly state: Observable<ConversationState>;
   /** The messages. The first subscriber loads the newest page. */
   readonly timeline: Observable<Timeline>;
-  /** A group's members, by user ID. They are loaded while this has a subscriber. Empty for a former member. */
+  /** A group's members, by user ID. They are loaded while this has a subscriber. Empty for a former member and in a channel. */
   readonly members: Observable<readonly Member[]>;
   /**
    * Adds a message to the timeline as `pending`, and sends it in order, also after a reload. Resolves with its ID once
@@ -344,7 +351,10 @@ export interface Conversation {
   removeMembers(userIds: readonly string[]): Promise<void>;
   /** Changes a member's role. Needs an owner. */
   setRole(userId: string, role: Role): Promise<void>;
-  /** Leaves a group. The last owner first makes an admin, or else the longest-standing member, an owner. */
+  /**
+   * Leaves a group. The last owner first makes an admin, or else the longest-standing member, an owner. In a channel, it
+   * rejects with `LAST_OWNER` instead.
+   */
   leave(): Promise<void>;
   /** Deletes a group and its history for everyone. Needs an owner. */
   deleteGroup(): Promise<void>;
@@ -373,6 +383,16 @@ export interface ConversationDetails {
   readonly role?: Role;
   /** Whether only a group's admins and owners can send. */
   readonly adminsOnly: boolean;
+  /** Set if the group is a channel. */
+  readonly channel?: Channel;
+}
+
+/** A group in which only admins post, and whose subscribers cannot see each other. */
+export interface Channel {
+  /** Whether any user can join it. */
+  readonly open: boolean;
+  /** The number of members, including admins. It is read when the timeline gets a subscriber, and is not live. */
+  readonly subscriberCount: number;
 }
 
 /** The loaded messages of a conversation. */
@@ -565,7 +585,7 @@ export interface Message {
   readonly disappearTime?: number;
   /**
    * How far an own message has come. Others' are `sent`. In a group, one member suffices for `delivered` and `read`.
-   * Both also apply to all earlier messages, except those that a block has dropped.
+   * Both also apply to all earlier messages, except those that a block has dropped. A channel's posts stay `sent`.
    */
   readonly status: "pending" | "sent" | "delivered" | "read" | "failed";
   /** The other users who have read an own message. */

@@ -5,7 +5,7 @@ import { save } from "./content.js";
 import { chooseAction, showDetails } from "./dialogs.js";
 import { $, avatar, fill, marker, observe, setText, toast } from "./dom.js";
 import { isOwnReaction, showWhoReacted } from "./reactions.js";
-import { durationText, presenceText, statusText, typingText } from "./text.js";
+import { durationText, presenceText, statusText, subscribersText, typingText } from "./text.js";
 import { Timeline } from "./timeline.js";
 
 const NAMES_MAX = 50; // more than the header has room for
@@ -16,6 +16,7 @@ export function showConversation(chat, conversation, drafts, signal) {
   const others = peerId ? chat.presence(peerId) : conversation.members;
   observe([conversation.state, others], signal, (state, value) => {
     if (peerId) renderHeader(state, presenceText(value), value.online);
+    else if (state.channel) renderHeader(state, state.role ? subscribersText(state.channel) : "");
     else renderHeader(state, value.slice(0, NAMES_MAX).map(({ userId }) => userId).join(", "));
   });
   observe([conversation.state, chat.status, chat.account, chat.unsentChanges], signal, (...values) => {
@@ -38,8 +39,9 @@ export function showConversation(chat, conversation, drafts, signal) {
     react,
     showOriginal: ({ replyTo }) => timeline.showOriginal(replyTo).catch(toast),
     async menu(message) {
-      const { groupId, role } = conversation.state.get();
-      const { action, value } = await chooseAction(message, { canReply: !$("#composer").hidden, canReact: !groupId || Boolean(role) });
+      const { groupId, role, channel } = conversation.state.get();
+      const canReact = !groupId || (Boolean(role) && !channel);
+      const { action, value } = await chooseAction(message, { canReply: !$("#composer").hidden, canReact });
       if (action === "react") react(message, value);
       if (action === "reactors") showWhoReacted(chat, conversation, message);
       if (action === "reply") composer.reply(message);
@@ -65,11 +67,12 @@ function renderHeader(state, subtitle, isOnline = false) {
 }
 
 // Returns why the user cannot write here, or "".
-function obstacleText({ peerId, groupId, role, adminsOnly }, status, { blocked }, changes) {
+function obstacleText({ peerId, groupId, role, adminsOnly, channel }, status, { blocked }, changes) {
   if (status.state === "stopped" || status.state === "closed") return `${statusText(status)}.`;
   const isCurrent = status.state === "online" || status.state === "offline";
-  if (groupId && !role && isCurrent) return "You are no longer a member of this group.";
-  if (adminsOnly && role === "member") return "Only admins can send messages to this group.";
+  const kind = channel ? "channel" : "group";
+  if (groupId && !role && isCurrent) return `You are no longer a member of this ${kind}.`;
+  if (adminsOnly && role === "member") return `Only admins can send messages to this ${kind}.`;
   if (!blocked.includes(peerId)) return "";
   const isPending = changes.some(({ type, conversation, error }) => type === "block" && conversation.peerId === peerId && !error);
   return isPending ? `Blocking ${peerId}…` : `You have blocked ${peerId}.`;

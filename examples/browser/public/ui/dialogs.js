@@ -1,8 +1,8 @@
-// The dialogs: new chat, new group, conversation details, settings and the menus.
+// The dialogs: new chat, new group, channel, conversation details, settings and the menus.
 
 import { $, ask, avatar, confirm, fill, h, iconButton, keyedList, observe, openDialog, setText, toast } from "./dom.js";
 import { isOwnReaction } from "./reactions.js";
-import { durationText, errorText, groupTitle, presenceText, summaryText, userName } from "./text.js";
+import { channelName, durationText, errorText, groupTitle, presenceText, summaryText, userName } from "./text.js";
 
 const EMOJI = ["👍", "❤️", "😂", "😮", "😢", "🙏"];
 const LIFETIMES_MS = [0, 30_000, 300_000, 3_600_000, 86_400_000, 604_800_000];
@@ -11,11 +11,11 @@ const namesIn = (input) => [...new Set(input.value.split(",").map((name) => name
 const isBusy = (dialog) => dialog.ariaBusy === "true";
 
 export function setUpDialogs(chat, navigate) {
-  for (const button of document.querySelectorAll("[data-opens]")) {
-    button.onclick = () => openDialog($(button.dataset.opens));
-  }
   for (const button of document.querySelectorAll("[data-closes]")) {
-    button.onclick = () => button.closest("dialog").close();
+    button.addEventListener("click", () => button.closest("dialog").close());
+  }
+  for (const button of document.querySelectorAll("[data-opens]")) {
+    button.addEventListener("click", () => openDialog($(button.dataset.opens)));
   }
   for (const menu of document.querySelectorAll(".menu")) {
     menu.addEventListener("click", ({ target }) => target === menu && menu.close()); // the backdrop
@@ -30,6 +30,12 @@ export function setUpDialogs(chat, navigate) {
     const { id } = await chat.createGroup({ title: groupTitle(title.value), memberIds });
     $("#new-group").close();
     navigate(id);
+  });
+  onSubmit("#channel", async ({ channel }, button) => {
+    const groupId = channelName(channel.value);
+    await (button.value === "create" ? chat.createChannel({ groupId, title: groupId, open: true }) : chat.joinChannel(groupId));
+    $("#channel").close();
+    navigate({ groupId });
   });
   $("#visibility").onchange = ({ target }) => attempt($("#settings"), () => chat.setPresenceVisibility(target.value));
   const render = () => {
@@ -54,7 +60,9 @@ export function showDetails(chat, conversation, signal) {
     await conversation.addMembers(namesIn(members));
   });
   $("#leave").onclick = async () => {
-    if (await confirm("Leave this group?", "Only an admin can add you again.", "Leave"))
+    const { channel } = conversation.state.get();
+    const hint = channel?.open ? "You can follow it again." : "Only an admin can add you again.";
+    if (await confirm(channel ? "Leave this channel?" : "Leave this group?", hint, "Leave"))
       await attempt(dialog, () => conversation.leave().then(() => dialog.close()));
   };
 
@@ -65,12 +73,13 @@ export function showDetails(chat, conversation, signal) {
   const renderMembers = keyedList($("#members"), signal, (member, signal) => memberRow(chat, member, signal, remove));
   const render = () => {
     if (!dialog.open) return renderMembers([]); // each row watches a user's presence
-    const { title, role, mutedUntil, disappearAfter = 0 } = conversation.state.get();
+    const { title, role, channel, mutedUntil, disappearAfter = 0 } = conversation.state.get();
     const isAdmin = role === "admin" || role === "owner";
     setText($("#details h2"), title);
     $("#peer-details").hidden = !peerId;
     $("#add-members").hidden = !isAdmin;
     $("#leave").hidden = !role;
+    setText($("#leave"), channel ? "Leave channel" : "Leave group");
     $("#is-muted").disabled = Boolean(groupId) && !role;
     $("#disappear-after").disabled = Boolean(groupId) && !isAdmin;
     renderMembers(
@@ -124,7 +133,7 @@ function onSubmit(selector, action) {
   dialog.onsubmit = (event) => {
     event.preventDefault();
     const form = event.target;
-    if (!isBusy(dialog)) attempt(dialog, () => action(form.elements).then(() => form.reset()));
+    if (!isBusy(dialog)) attempt(dialog, () => action(form.elements, event.submitter).then(() => form.reset()));
   };
 }
 

@@ -24,7 +24,10 @@ const ERRORS = {
   FORBIDDEN: "You are not allowed to do that.",
   RATE_LIMITED: "You are doing that too often. Wait a moment.",
   NOT_ADMIN: "Only an admin of this group can do that.",
-  GROUP_NOT_FOUND: "This group no longer exists.",
+  GROUP_NOT_FOUND: "There is no such group or channel.",
+  GROUP_EXISTS: "That name is taken.",
+  CHANNEL_UNSUPPORTED: "This app encrypts every message, which a channel does not support.",
+  LAST_OWNER: "The last owner of a channel cannot leave it.",
   GROUP_FULL: "This group is full.",
   TOO_MANY_GROUPS: "A user is in too many groups.",
   TOO_MANY_BLOCKED: "You have blocked too many users.",
@@ -92,6 +95,7 @@ function checkedName(text, what, bytesMax) {
 
 export const userName = (text) => checkedName(text, "user name", 64);
 export const deviceName = (text) => checkedName(text, "device name", 64);
+export const channelName = (text) => checkedName(text, "channel name", 64);
 export const groupTitle = (text) => checkedName(text, "title", 256);
 
 export const lossText = ({ count }) => `${count === 1 ? "a message" : `up to ${count} messages`} did not reach this device.`;
@@ -173,6 +177,8 @@ export function presenceText({ online, lastSeenDay }) {
   if (Date.now() - lastSeenDay < 86_400_000) return "last seen recently";
   return `last seen ${new Date(lastSeenDay).toLocaleDateString([], { dateStyle: "medium", timeZone: "UTC" })}`;
 }
+
+export const subscribersText = ({ subscriberCount: count }) => `${count.toLocaleString()} subscriber${count === 1 ? "" : "s"}`;
 
 export function typingText({ typing, groupId }) {
   if (!typing.length) return "";
