@@ -34,7 +34,7 @@ def test_problem_details_omit_operator_advice(reason: Reason, source: str) -> No
 def test_only_limits_that_pass_with_time_invite_a_retry() -> None:
     passing = {
         *("OVERLOADED", "RATE_LIMITED", "OUTBOX_FULL", "QUEUE_FULL", "MEDIA_QUOTA_EXCEEDED"),
-        *("TOO_MANY_UNACKNOWLEDGED", "TOO_MANY_WATCHES", "TOO_MUCH_WORK"),
+        *("TOO_MANY_UNACKNOWLEDGED", "TOO_MANY_WATCHES", "TOO_MUCH_WORK", "CHANNEL_BUSY"),
     }
     for reason in (each for each in Reason if each.code == "RESOURCE_EXHAUSTED"):
         own = RequestError(reason, "a limit is reached")
