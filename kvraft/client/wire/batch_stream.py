@@ -251,7 +251,8 @@ class BatchStream:
             self._limits.of(each.calls[0]).calls_max < sent + len(waiting) <= SHARED_CALLS_MIN
             for each in in_flight
         )
-        return len(in_flight) < (1 if is_split else BATCHES_MAX) and len(waiting) >= self._calls_min
+        is_serial = is_split or (kind is WriteBatch and self._has_better_endpoint())
+        return len(in_flight) < (1 if is_serial else BATCHES_MAX) and len(waiting) >= self._calls_min
 
     def _counted(self, kind: type[Batch]) -> list[Batch]:
         """Returns the batches that count toward `BATCHES_MAX`."""
@@ -454,8 +455,17 @@ class BatchStream:
                     )
                 self._leader.heard(response.header, endpoint)
             self._silent_since_s = asyncio.get_running_loop().time() if self._in_flight else None
-            if self._must_reconnect or (self._leader.is_elsewhere and not self._has_unrepeatable()):
+            if self._must_reconnect or (self._has_better_endpoint() and self._is_drained()):
                 return
+
+    def _has_better_endpoint(self) -> bool:
+        """Returns whether the stream should move, once it is drained."""
+        return self._leader.is_elsewhere
+
+    def _is_drained(self) -> bool:
+        """Returns whether the stream can end without resending a write that is about to be answered. A
+        sharded cluster would report its messages as duplicates."""
+        return not (self._counted(WriteBatch) or self._has_unrepeatable())
 
     def _outage(self, response: pipeline_pb2.PipelineResponse) -> pipeline_pb2.PipelineError | None:
         """Returns the error of a batch that failed only for unavailable cells, if it should be retried.

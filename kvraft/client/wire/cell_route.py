@@ -64,12 +64,21 @@ class _CellStream(BatchStream):
         self._is_streaming = False
 
     def redirect(self, nodes: _Nodes) -> None:
-        """Continues at other endpoints as soon as that leaves no write in doubt."""
+        """Continues at other endpoints once the writes in flight are answered. If their node is silent,
+        it continues as soon as that leaves no write in doubt."""
         self._nodes = nodes
         if not self._is_streaming:
             self._failover, self._leader = nodes, nodes.leader
-        elif self._stream is not None and not self._has_unrepeatable():
+            return
+        is_stuck = self._is_silent(asyncio.get_running_loop().time()) and not self._has_unrepeatable()
+        if self._stream is not None and (is_stuck or self._is_drained()):
             self._stream.cancel()
+
+    def _is_silent(self, now_s: float) -> bool:
+        return self._silent_since_s is not None and now_s - self._silent_since_s > PROBE_TIMEOUT_S
+
+    def _has_better_endpoint(self) -> bool:
+        return self._failover is not self._nodes or super()._has_better_endpoint()
 
     async def _run_stream(self, endpoint: Endpoint) -> None:
         self._is_streaming = True
@@ -79,18 +88,15 @@ class _CellStream(BatchStream):
             self._is_streaming = False
             self.redirect(self._nodes)
 
-    def _end(self, batch: Batch) -> None:
-        super()._end(batch)
-        if self._failover is not self._nodes and not self._has_unrepeatable():
-            self._must_reconnect = True
-
     def _expire(self, call: WriteCall | ReadCall) -> None:
         super()._expire(call)
         self._on_timeout()
 
     def _check(self, now_s: float) -> bool:
-        if self._silent_since_s is not None and now_s - self._silent_since_s > PROBE_TIMEOUT_S:
+        if self._is_silent(now_s):
             self._on_timeout()  # the cell may hang, and its shards may have moved since the last map
+        if self._failover is not self._nodes:
+            self.redirect(self._nodes)
         return super()._check(now_s)
 
     def _next_batch(self) -> Batch | None:

@@ -223,6 +223,23 @@ def test_a_write_in_flight_keeps_its_request_id_on_the_fallback() -> None:
     asyncio.run(run())
 
 
+def test_a_move_to_the_owning_cell_resends_no_write() -> None:
+    """A resent message would be reported as a duplicate, although nothing has failed."""
+
+    async def run() -> None:
+        async with cluster() as nodes, Client(nodes[0].address, timeout_s=PATIENCE_S) as client:
+            resume = nodes[0].stalled["bob"] = asyncio.Event()
+            write = asyncio.create_task(client.contacts.block("bob", "eve"))
+            await until(lambda: nodes[0].has("eve"))
+            await routed(client)
+            resume.set()
+            await write
+            await client.contacts.block("bob", "later")
+            assert [[each.blocked_id for each in node.writes] for node in nodes] == [["eve"], ["later"], []]
+
+    asyncio.run(run())
+
+
 def test_a_stalled_cell_does_not_delay_another_behind_the_same_endpoint() -> None:
     async def run() -> None:
         async with cluster() as nodes, Client(nodes[0].address, timeout_s=PATIENCE_S) as client:
