@@ -20,6 +20,7 @@ from collections.abc import Generator
 from contextlib import suppress
 
 import pytest
+import structlog
 from hypothesis import HealthCheck, settings
 
 import tests.support.tar_filter  # noqa: F401
@@ -99,6 +100,12 @@ def pytest_runtest_makereport() -> Generator[None, object, object]:
 @pytest.hookimpl(tryfirst=True)
 def pytest_runtest_setup(item: pytest.Item) -> None:
     launcher.is_enabled = sys.platform == "linux" and not item.get_closest_marker("cold_start")
+
+
+@pytest.hookimpl(trylast=True)
+def pytest_runtest_teardown() -> None:
+    """A command that runs in the test's process configures the log, with a stream that the test closes."""
+    structlog.reset_defaults()
 
 
 def pytest_addoption(parser: pytest.Parser, pluginmanager: pytest.PytestPluginManager) -> None:

@@ -125,7 +125,6 @@ def configure_logs(
         processors=[limit, *describe, *render],
         wrapper_class=structlog.make_filtering_bound_logger("debug"),
         logger_factory=structlog.WriteLoggerFactory(sys.stderr),
-        cache_logger_on_first_use=True,
     )
     libraries = logging.StreamHandler(sys.stderr)
     libraries.addFilter(_LibraryFilter(limiter))
