@@ -109,7 +109,8 @@ def test_a_large_group_reads_everything_in_the_same_order_and_it_is_stored_once(
             # due; and of each slot the row that says when its first queue is. No body is: nothing refers to
             # any, so the check would have found it.
             slots = {keys.slot_of_row(keys.due_key(0, *device)) for device in devices}
-            assert await checked_rows(cluster) == before + MESSAGES + 2 * len(devices) + len(slots)
+            audited = 1  # the revocation of the gateway's lease
+            assert await checked_rows(cluster) == before + MESSAGES + 2 * len(devices) + len(slots) + audited
             assert [queue async for queue in client.messages.all_queues(only_nonempty=True)] == []
             await cluster.assert_equal_states()
 
