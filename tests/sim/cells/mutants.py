@@ -395,7 +395,7 @@ REOPENING_MUTANTS = {
 
 STEPPED_ERASURE_MUTANTS = (
     _mutant(
-        "a user is readable until the last step", _edit(erasing, "hides", "user is not _NO_USER", "False")
+        "a user is readable until the last step", _edit(erasing, "hides", "prefix is _NO_USER", "True")
     ),
     _mutant(
         "a shard moves during an erasure",

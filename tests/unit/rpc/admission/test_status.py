@@ -30,6 +30,9 @@ def every_call(service: Service):
     return {
         "Put": (kv.Put, kv_pb2.PutRequest(key=KEY)),
         "Get": (kv.Get, kv_pb2.GetRequest(key=KEY)),
+        "Increment": (kv.Increment, kv_pb2.IncrementRequest(key=KEY, delta=1)),
+        "Touch": (kv.Touch, kv_pb2.TouchRequest(key=KEY, ttl={"seconds": 60})),
+        "ListOwnedKeys": (kv.ListOwnedKeys, kv_pb2.ListOwnedKeysRequest(range={})),
         "Delete": (kv.Delete, kv_pb2.DeleteRequest(key=KEY)),
         "DeleteRange": (kv.DeleteRange, kv_pb2.DeleteRangeRequest(range={})),
         "CompactRevisions": (kv.CompactRevisions, kv_pb2.CompactRevisionsRequest()),
