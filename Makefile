@@ -420,7 +420,7 @@ demo: install-demo ## Install only kvraft, and demonstrate messaging and leader 
 demo-cells: install-demo ## Grow a secured cluster from 1 cell to 4 while users chat and leaders are killed
 	$(BIN)/kvraft demo --cells
 
-# Go builds the load generator, etcd and nats-server at the versions in go.mod.
+# Go builds the load generator, etcd with its tools, and nats-server at the versions in go.mod.
 PEERS := $(VENV)/peers
 # For recipes only: make would split a target at the spaces in the checkout's path.
 PEERS_PATH = "$(abspath $(PEERS))"
@@ -432,7 +432,7 @@ $(PEERS)/.installed: $(GENERATOR)/go.mod
 	@GOBIN=$(PEERS_PATH) go -C $(GENERATOR) install tool && mv $(PEERS)/server $(PEERS)/etcd
 	@touch $@
 
-$(PEERS)/generator: $(PEERS)/.installed $(wildcard $(GENERATOR)/*.go clients/go/kvraft/*.go clients/go/kvraft/v1/*.go)
+$(PEERS)/generator: $(PEERS)/.installed $(wildcard $(GENERATOR)/*.go $(GENERATOR)/connect/*.go clients/go/kvraft/*.go clients/go/kvraft/v1/*.go)
 	@go -C $(GENERATOR) build -o $(PEERS_PATH)/$(@F) .
 
 # `python -m bench.peers --help` describes the variables and lists the contenders. Examples:
@@ -449,9 +449,11 @@ bench-peers: install $(PEERS)/generator $(PEERS)/.installed-redis ## Compare wit
 		--runs=$(RUNS) --seconds=$(SECONDS_EACH) $(OPERATIONS:%=--operation=%) $(CALLERS:%=--callers=%) $(BEFORE:%=--before=%) \
 		$(SUITE:%=--suite=%) $(CONTENDERS:%=--contender=%) $(CONNECTIONS:%=--connections=%)
 
+$(PEERS)/jobs-generator: $(GENERATOR)/go.mod $(wildcard $(GENERATOR)/jobs/*.go clients/go/kvraft/*.go clients/go/kvraft/v1/*.go)
+	@go -C $(GENERATOR) build -o $(PEERS_PATH)/$(@F) ./jobs
+
 .PHONY: bench-jobs
-bench-jobs: install $(PEERS)/.installed ## Compare worker pools with JetStream (OPTIONS=--help)
-	@go -C $(GENERATOR) build -o $(PEERS_PATH)/jobs-generator ./jobs
+bench-jobs: install $(PEERS)/.installed $(PEERS)/jobs-generator ## Compare worker pools with JetStream (OPTIONS=--help)
 	@PATH=$(PEERS_PATH):$$PATH $(BIN)/python -m bench.peers.jobs $(OPTIONS)
 
 # Dependencies of `make bench-chat`. Centrifugo is not in go.mod, which keeps its dependencies out of the generator's build.
@@ -484,6 +486,18 @@ $(PEERS)/chat: $(GENERATOR)/go.mod $(wildcard $(GENERATOR)/chat/*.go clients/go/
 bench-chat: install $(PEERS)/chat $(if $(filter centrifugo,$(or $(CONTENDERS),centrifugo)),$(PEERS)/.installed-chat) $(if $(filter ejabberd,$(or $(CONTENDERS),ejabberd)),$(PEERS)/.installed-ejabberd) ## Compare chat through a gateway with Centrifugo and ejabberd (SCENARIOS="saturation fan-out idle" CONTENDERS="device rest centrifugo ejabberd" OPTIONS=--help)
 	@PATH=$(PEERS_PATH):$(PEERS_PATH)/redis/bin:$$PATH $(BIN)/python -m bench.chat --generator=$(PEERS_PATH)/chat \
 		$(SCENARIOS:%=--scenario=%) $(CONTENDERS:%=--contender=%) $(BEFORE:%=--before=%) $(OPTIONS)
+
+$(PEERS)/features: $(GENERATOR)/go.mod $(wildcard $(GENERATOR)/features/*.go $(GENERATOR)/connect/*.go clients/go/kvraft/*.go clients/go/kvraft/v1/*.go)
+	@go -C $(GENERATOR) build -o $(PEERS_PATH)/$(@F) ./features
+
+# The Python clients of etcd and NATS. They stay outside the venv's packages, and use its grpcio and protobuf.
+$(PEERS)/.installed-python: | $(VENV)/.installed
+	@$(BIN)/uv pip install --quiet --python $(BIN)/python --target $(PEERS)/python --no-deps aetcd==1.0.0 nats-py==2.17.0
+	@touch $@
+
+.PHONY: bench-features
+bench-features: install $(addprefix $(PEERS)/,.installed .installed-chat .installed-python features jobs-generator chat) ## Time every feature through every interface, beside a peer (needs Go; OPTIONS=--help)
+	@PATH=$(PEERS_PATH):$(PEERS_PATH)/redis/bin:$$PATH PYTHONPATH=$(PEERS_PATH)/python $(BIN)/python -m bench.features $(OPTIONS)
 
 .PHONY: bench-replay
 bench-replay: install $(PEERS)/chat ## Count a replica's instructions per chat message, and fail above the budget (needs Go and Valgrind; BEFORE=path/to/older/kvraft)

@@ -2,11 +2,12 @@
 
 chat            `make bench-chat`: users who chat through a gateway, compared with others; read this first
 peers           `make bench-peers`: single operations, compared with etcd and JetStream
+features        `make bench-features`: every feature through every interface, beside a peer
 hub             `make bench-hub`: a leader's work per message, as one of many cells
 replay          `make bench-replay`: the state machine's instructions per chat message, and their budget
 overload        `make bench-overload`: goodput at several times the capacity
 cpu_share       limits the CPU of each node for it
-generator       the load of these five, in Go
+generator       the load of these six, in Go
 limits          `make bench-limits`: the worst case of every method, on nodes with a memory cap
 failover        `make bench-failover`: from the death of a leader to the next write
 push            `make bench-push`: throughput, memory and latency of `kvraft push`

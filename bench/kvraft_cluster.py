@@ -129,12 +129,15 @@ def gateway(
     flags: Sequence[str] = (),
     port: int | None = None,
     program: Sequence[str] = PROGRAM,
+    *,
+    subcommand: str = "gateway",
 ) -> Iterator[tuple[str, int]]:
-    """Runs a gateway in front of nodes, by default on a free port. Yields its address and its PID."""
+    """Runs a gateway in front of nodes, by default on a free port. Yields its address and its PID. The
+    subcommand `etcd` runs the etcd proxy instead."""
     port = port or free_ports(1)[0]
-    address, logs = f"127.0.0.1:{port}", directory / f"gateway-{port}"
+    address, logs = f"127.0.0.1:{port}", directory / f"{subcommand}-{port}"
     logs.mkdir(exist_ok=True)
-    command = [*program, "gateway", f"--listen={address}", f"--endpoints={','.join(addresses)}", *flags]
+    command = [*program, subcommand, f"--listen={address}", f"--endpoints={','.join(addresses)}", *flags]
     with running([command], [port], logs) as (pid,):
         yield address, pid
 

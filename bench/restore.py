@@ -7,7 +7,6 @@ archive is then restored twice, without and with its log files. The difference i
 from __future__ import annotations
 
 import asyncio
-import resource
 import subprocess
 import time
 from collections.abc import Callable, Iterator, Sequence
@@ -22,6 +21,7 @@ from bench.chat_state import PAYLOAD_BYTES, Template, user_id
 from bench.kvraft_cluster import PERIODIC_FLUSHES, archive_flags
 from bench.load import machine
 from bench.node import prepare
+from bench.processes import children_cpu_s
 from kvraft.backup.archive import catalog
 from kvraft.backup.archive.names import File, Kind
 from kvraft.backup.archive.store import open_store
@@ -64,23 +64,16 @@ class Host:
         return catalog.parse(open_store(str(self.directory), "bench").listing())
 
     def restore(self, name: str, *source: str) -> tuple[float, float]:
-        """`source` are the flags that name the archive and the time. Returns the elapsed time and the CPU
-        time."""
+        """`source` names a backup, or the archive and the time. Returns the elapsed time and the CPU time."""
         member = self._members[1]
         command = [*PROGRAM, "restore", *source, "--cluster-name=bench"]
         command += ["--node-id=1", f"--initial-member=1={member.client_address},{member.peer_address}"]
-        command += [
-            f"--encryption-key={self.directory}/backup.key",
-            f"--data-dir={self.directory / name}/node1",
-        ]
-        began_s, cpu_s = time.monotonic(), _children_cpu_s()
+        command.append(f"--data-dir={self.directory / name}/node1")
+        if (key := self.directory / "backup.key").exists():
+            command.append(f"--encryption-key={key}")
+        began_s, cpu_s = time.monotonic(), children_cpu_s()
         subprocess.run(command, stdout=subprocess.DEVNULL, check=True)
-        return time.monotonic() - began_s, _children_cpu_s() - cpu_s
-
-
-def _children_cpu_s() -> float:
-    usage = resource.getrusage(resource.RUSAGE_CHILDREN)
-    return usage.ru_utime + usage.ru_stime
+        return time.monotonic() - began_s, children_cpu_s() - cpu_s
 
 
 def wait(condition: Callable[[], object]) -> None:

@@ -2,31 +2,18 @@ package main
 
 import (
 	"context"
-	"errors"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"kvraft.dev/bench/generator/connect"
 )
 
 // ConnectEtcd calls the leader, which spares the detour that other nodes make.
 func connectEtcd(ctx context.Context, w work) (target, error) {
-	client, err := clientv3.New(clientv3.Config{Endpoints: w.endpoints})
+	leader, client, err := connect.EtcdLeader(ctx, w.endpoints)
 	if err != nil {
 		return target{}, err
 	}
-	leader := -1
-	for position, endpoint := range w.endpoints {
-		status, err := client.Status(ctx, endpoint)
-		if err != nil {
-			return target{}, err
-		}
-		if status.Leader == status.Header.MemberId {
-			leader = position
-		}
-	}
-	if leader < 0 {
-		return target{}, errors.New("nobody leads")
-	}
-	client.SetEndpoints(w.endpoints[leader])
 	first, err := overEtcd(client, w)
 	return target{leader: leader, call: first, reconnect: func(context.Context) (call, error) {
 		client, err := clientv3.New(clientv3.Config{Endpoints: w.endpoints[leader : leader+1]})

@@ -2,7 +2,6 @@ package main
 
 import (
 	"context"
-	"errors"
 	"fmt"
 
 	"google.golang.org/grpc"
@@ -13,7 +12,7 @@ import (
 // ConnectKvraft calls the leader with a generated client: one unary call for each operation.
 func connectKvraft(ctx context.Context, w work) (target, error) {
 	return w.toKvraft(ctx, func(leader string) (grpc.ClientConnInterface, error) {
-		connection, err := w.dial(leader)
+		connection, err := w.security.Dial(leader)
 		if err == nil {
 			connection.Connect()
 		}
@@ -23,11 +22,11 @@ func connectKvraft(ctx context.Context, w work) (target, error) {
 
 // ConnectPipeline makes the same calls through the library, which batches them and applies each write exactly once.
 func connectPipeline(ctx context.Context, w work) (target, error) {
-	return w.toKvraft(ctx, func(leader string) (grpc.ClientConnInterface, error) { return w.newClient(leader) })
+	return w.toKvraft(ctx, func(leader string) (grpc.ClientConnInterface, error) { return w.security.NewClient(leader) })
 }
 
 func (w *work) toKvraft(ctx context.Context, open func(leader string) (grpc.ClientConnInterface, error)) (target, error) {
-	leader, err := w.findLeader(ctx)
+	leader, err := w.security.FindLeader(ctx, w.endpoints)
 	if err != nil {
 		return target{}, err
 	}
@@ -92,23 +91,4 @@ func (w *work) message(number uint64) *pb.SendMessageRequest {
 
 func userOf(mailbox uint64) string {
 	return fmt.Sprintf("user%d", mailbox)
-}
-
-// FindLeader returns the index of the leader in the endpoints.
-func (w *work) findLeader(ctx context.Context) (int, error) {
-	for position, endpoint := range w.endpoints {
-		connection, err := w.dial(endpoint)
-		if err != nil {
-			return 0, err
-		}
-		status, err := pb.NewClusterServiceClient(connection).Status(ctx, &pb.StatusRequest{})
-		_ = connection.Close()
-		if err != nil {
-			return 0, err
-		}
-		if status.GetRole() == pb.Role_ROLE_LEADER {
-			return position, nil
-		}
-	}
-	return 0, errors.New("the cluster has no leader")
 }

@@ -18,6 +18,8 @@ import (
 	"slices"
 	"strings"
 	"time"
+
+	"kvraft.dev/bench/generator/connect"
 )
 
 // Work describes the load.
@@ -32,7 +34,7 @@ type work struct {
 	mailboxes uint64
 	// Unique per run, so that no message is deduplicated against an earlier run.
 	run      string
-	security security
+	security connect.Security
 }
 
 // Call performs the operation with this number and returns when it is complete.
@@ -68,10 +70,7 @@ func parseFlags() work {
 	flag.StringVar(&w.operation, "operation", "put", "put, get, send, increment, login or resume")
 	flag.IntVar(&w.callers, "callers", 64, "number of concurrent callers")
 	flag.Uint64Var(&w.mailboxes, "mailboxes", 1, "number of mailboxes")
-	flag.StringVar(&w.security.caFile, "ca-file", "", "CA certificate that verifies kvraft's nodes; enables TLS")
-	flag.StringVar(&w.security.certFile, "cert-file", "", "client certificate for mTLS with kvraft")
-	flag.StringVar(&w.security.keyFile, "key-file", "", "private key of the client certificate")
-	flag.StringVar(&w.security.tokenFile, "token-file", "", "bearer token to send to kvraft; requires TLS")
+	w.security.AddFlags()
 	flag.Parse()
 	if systems[*system] == nil || *endpoints == "" || *connections < 1 || w.mailboxes < 1 || flag.NArg() > 0 {
 		flag.Usage()
@@ -93,7 +92,7 @@ func main() {
 }
 
 func run(w work) (measured, error) {
-	to, calls, err := connect(w)
+	to, calls, err := open(w)
 	if err != nil {
 		return measured{}, err
 	}
@@ -107,8 +106,8 @@ func run(w work) (measured, error) {
 	return result, nil
 }
 
-// Connect returns the target and one call per connection.
-func connect(w work) (target, []call, error) {
+// Open returns the target and one call per connection.
+func open(w work) (target, []call, error) {
 	ctx, cancel := context.WithTimeout(context.Background(), patience)
 	defer cancel()
 	to, err := systems[*system](ctx, w)

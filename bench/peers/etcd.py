@@ -12,9 +12,10 @@ from kvraft.local.ports import free_ports
 
 
 @contextlib.contextmanager
-def _nodes(directory: Path) -> Iterator[Nodes]:
-    ports = free_ports(2 * NODES)
-    clients, peers = ports[:NODES], ports[NODES:]
+def nodes(directory: Path, count: int = NODES) -> Iterator[Nodes]:
+    """Runs nodes with their data in `directory`/n0 and so on."""
+    ports = free_ports(2 * count)
+    clients, peers = ports[:count], ports[count:]
     members = ",".join(f"n{i}=http://127.0.0.1:{port}" for i, port in enumerate(peers))
     commands = [
         [
@@ -28,10 +29,10 @@ def _nodes(directory: Path) -> Iterator[Nodes]:
             f"--initial-cluster={members}",
             "--log-level=error",
         ]
-        for i in range(NODES)
+        for i in range(count)
     ]
     with running(commands, clients, directory) as pids:
         yield Nodes(endpoints=[f"127.0.0.1:{port}" for port in clients], pids=pids)
 
 
-ETCD = System(name="etcd", version_command=["etcd", "--version"], nodes=_nodes)
+ETCD = System(name="etcd", version_command=["etcd", "--version"], nodes=nodes)
