@@ -6,11 +6,13 @@ Each work is written once, as coroutines. Those of a blocking client never yield
 from __future__ import annotations
 
 import asyncio
+import atexit
 import secrets
 import time
 from collections.abc import Awaitable, Callable, Iterator, Mapping, Sequence
 from contextlib import AbstractAsyncContextManager, AsyncExitStack, contextmanager
 from dataclasses import dataclass
+from functools import cache
 from typing import Any, Protocol
 
 from bench.features import go_clients
@@ -168,6 +170,14 @@ class _Rounds:
                 return
 
 
+@cache
+def _runner() -> asyncio.Runner:
+    """All clients share one loop, because grpcio completes the calls of a closed channel later."""
+    runner = asyncio.Runner()
+    atexit.register(runner.close)
+    return runner
+
+
 @contextmanager
 def driver(
     connect: Callable[[Site], AbstractAsyncContextManager[object]], go_client: str, site: Site, load: Load
@@ -185,9 +195,9 @@ def driver(
         client = await stack.enter_async_context(connect(site))
         return _Rounds(await _WORKS[load.work](client, given), site, load)
 
-    with asyncio.Runner() as runner:
-        try:
-            rounds = runner.run(start())
-            yield lambda: runner.run(rounds.perform())
-        finally:
-            runner.run(stack.aclose())
+    runner = _runner()
+    try:
+        rounds = runner.run(start())
+        yield lambda: runner.run(rounds.perform())
+    finally:
+        runner.run(stack.aclose())
