@@ -160,6 +160,7 @@ class RedisStreams:
         return acknowledged
 
     def _await_fsyncs(self) -> None:
+        self.client.wait(1, _FSYNC_TIMEOUT_MS)  # bench/generator/connect/redis.go says why
         primary, replicas = self.client.waitaof(1, 1, _FSYNC_TIMEOUT_MS)
         expect("a majority has fsynced", bool(primary and replicas), True)
 
