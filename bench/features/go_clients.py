@@ -4,10 +4,12 @@ from __future__ import annotations
 
 import json
 import subprocess
+import tempfile
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from dataclasses import replace
 from functools import partial
+from typing import IO
 
 from bench.features.rows import Load
 from bench.features.samples import Meter, Round, Sample, WrongResult, expect
@@ -17,19 +19,25 @@ from bench.features.servers import Site
 class _Program:
     """A running `features`."""
 
-    def __init__(self, process: subprocess.Popen[bytes]) -> None:
+    def __init__(self, process: subprocess.Popen[bytes], log: IO[bytes]) -> None:
         self._process = process
+        self._log = log
 
     def do(self, command: str) -> bytes:
         assert self._process.stdin is not None
-        self._process.stdin.write(f"{command}\n".encode())
+        with suppress(BrokenPipeError):
+            self._process.stdin.write(f"{command}\n".encode())
         return self.read()
 
     def read(self) -> bytes:
         """Returns the next line. Raises WrongResult if the program has exited."""
         assert self._process.stdout is not None
         if not (line := self._process.stdout.readline()):
-            raise WrongResult(f"the generator has printed the reason, and exited with {self._process.wait()}")
+            status = self._process.wait()
+            self._log.seek(0)
+            raise WrongResult(
+                f"exit status {status}: {self._log.read().decode(errors='replace')[-1_000:].strip()}"
+            )
         return bytes(line)
 
 
@@ -48,9 +56,14 @@ def driver(client: str, site: Site, load: Load) -> Iterator[Round]:
         f"--value-bytes={load.value_bytes}",
         f"--duration={load.seconds:f}s",
     ]
-    with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, bufsize=0) as process:
+    with (
+        tempfile.TemporaryFile() as log,
+        subprocess.Popen(
+            command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=log, bufsize=0
+        ) as process,
+    ):
         try:
-            program = _Program(process)
+            program = _Program(process, log)
             program.read()
             yield partial(_round, program, site)
         except BaseException:

@@ -111,7 +111,7 @@ func sendToGroup(s *setup, client groupSender) trial { return s.fanningOut(clien
 func postToChannel(s *setup, client groupSender) trial { return s.fanningOut(client, true) }
 
 func (s *setup) fanningOut(client groupSender, isChannel bool) trial {
-	group, owner, members := s.user("group"), s.user("owner"), s.registered(s.size)
+	group, owner, members := s.user("group"), s.owner(), s.registered(s.size)
 	post := client.createGroup(group, owner, members, isChannel)
 	return trial{
 		call:   func(_, number int) { post(s.message(number, owner, group)) },

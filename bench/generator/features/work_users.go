@@ -51,6 +51,13 @@ func (s *setup) registered(count int) []string {
 	return users
 }
 
+// Owner returns a new user who is not among the numbered ones.
+func (s *setup) owner() string {
+	user := s.user("owner")
+	s.native.(registry).register([]string{user})
+	return user
+}
+
 func openAndClose(s *setup, client sessionStore) trial {
 	users, lease := s.registered(s.callers), client.grant()
 	return trial{call: func(caller, _ int) {
@@ -79,14 +86,14 @@ func findUsers(s *setup, client directory) trial {
 }
 
 func listContacts(s *setup, client addressBook) trial {
-	user := s.user("owner")
+	user := s.owner()
 	client.uploadContacts(user, s.users(s.size), "Ada Lovelace")
 	return trial{call: func(_, _ int) { expect("contacts", client.countContacts(user, "Ada Lovelace"), s.size) }}
 }
 
 // UploadContacts changes every contact in each call.
 func uploadContacts(s *setup, client addressBook) trial {
-	user, contacts := s.user("owner"), s.users(s.size)
+	user, contacts := s.owner(), s.users(s.size)
 	name := func(number int) string { return "Ada Lovelace " + strconv.Itoa(number) }
 	return trial{
 		call:   func(_, number int) { client.uploadContacts(user, contacts, name(number)) },
@@ -96,7 +103,7 @@ func uploadContacts(s *setup, client addressBook) trial {
 
 // SyncContacts finds the one contact that has changed among size.
 func syncContacts(s *setup, client synchronizedBook) trial {
-	user, contacts := s.user("owner"), s.users(s.size)
+	user, contacts := s.owner(), s.users(s.size)
 	client.uploadContacts(user, contacts, "Ada Byron")
 	since := s.store().revision()
 	client.uploadContacts(user, contacts[:1], "Ada Lovelace")
