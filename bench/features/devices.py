@@ -13,7 +13,8 @@ from bench.features.samples import Meter, Round, Sample, expect
 from bench.features.servers import Site, scratch
 from bench.processes import cpu_seconds
 
-_USERS_PER_CALLER = 4
+_USERS = 256
+"""Of direct messages. With few users, their rate limits could set the pace."""
 
 
 @contextmanager
@@ -21,7 +22,7 @@ def driver(key: str, _site: Site, load: Load) -> Iterator[Round]:
     """`key` names a contender. The work is `direct`, or a message to a `group` or `channel`."""
     (contender,) = (each for each in CONTENDERS if each.key == key)
     is_direct = load.work == "direct"
-    users = _USERS_PER_CALLER * load.callers if is_direct else 1 + load.size
+    users = _USERS if is_direct else 1 + load.size
     command = ["chat", f"--system={contender.adapter}"]
     with (
         scratch() as directory,
