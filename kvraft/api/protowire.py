@@ -222,6 +222,14 @@ class Writer:
         self._buffer.append(value)
 
 
+def repeated(number: int, messages: list[bytes]) -> bytes:
+    """Returns encoded messages as a repeated field."""
+    writer = Writer()
+    for message in messages:
+        writer.data(number, message)
+    return writer.take()
+
+
 def field_size(number: int, size: int) -> int:
     """Returns the encoded size of a length-delimited field whose contents have `size` bytes."""
     total = size + (2 if number < 16 else 3)

@@ -226,6 +226,13 @@ cdef class Writer:
         return 0
 
 
+def repeated(uint64_t number, list messages):
+    cdef Writer writer = Writer()
+    for message in messages:
+        writer.data(number, message)
+    return writer.take()
+
+
 cpdef Py_ssize_t field_size(int number, Py_ssize_t size) noexcept:
     cdef Py_ssize_t total = size + (2 if number < 16 else 3)
     while size > 0x7F:

@@ -44,6 +44,7 @@ cdef enum:
     Effect_Enqueue_conversations=13, Effect_Enqueue_revisions=14
     Effect_Marker_after_revision=1, Effect_Marker_notifies=2, Effect_Marker_blocked_ids=3
     Effect_Marker_spans=4
+    Event_kind=1, Event_kv=2, Event_previous=3
     GetResponse_header=1, GetResponse_kv=2
     HistoryEntry_revision=1, HistoryEntry_message=2, HistoryEntry_accept_time=3, HistoryEntry_deleted=4
     IncrementCommand_key=1, IncrementCommand_delta=2, IncrementCommand_ttl_ms=3
@@ -70,6 +71,7 @@ cdef enum:
     PipelineResponse_results=3, PipelineResponse_values=4
     PutCommand_key=1, PutCommand_value=2, PutCommand_return_previous=3, PutCommand_lease_id=4
     PutCommand_ttl_ms=5, PutCommand_keep_expiry=6
+    RangeResponse_kvs=2
     ReadResult_kv=1
     Receipt_user_id=1, Receipt_device_id=2, Receipt_message_ids=3, Receipt_acknowledge_time=4
     ReceiveEvent_attachment_id=1, ReceiveEvent_delivery=3, ReceiveEvent_ack_confirmed=4
@@ -84,6 +86,7 @@ cdef enum:
     Unread_count=1, Unread_read_revision=2
     UserDataCommand_send_message=30, UserDataCommand_acknowledge_messages=31, UserDataCommand_mark_read=63
     UserDataResponse_send_message=30
+    WatchResponse_events=5
     WriteBatch_request_id=1, WriteBatch_commands=2
     WriteCommand_user_data=9
     WriteResult_revision=1, WriteResult_user_data=11

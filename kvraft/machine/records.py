@@ -10,11 +10,12 @@ from __future__ import annotations
 import struct
 from typing import NamedTuple
 
+from kvraft.api import binary
+
 HEADER = struct.Struct(">QQQQ")
 _EXPIRING_HEADER = struct.Struct(">QQQQQ")
 _EXPIRES = 1 << 63
-_VERSION_AT = 16
-_LEASE, _DEADLINE = slice(24, 32), slice(32, 40)
+_CREATED_AT, _MODIFIED_AT, _VERSION_AT, _LEASE_AT, _DEADLINE_AT = 0, 8, 16, 24, 32
 
 
 class KvRecord(NamedTuple):
@@ -39,27 +40,28 @@ class KvRecord(NamedTuple):
         return tuple.__new__(cls, (value, created, modified, version - _EXPIRES, lease_id, expire_ms))
 
 
+def encode_header(created: int, modified: int, writes: int, lease_id: int, expire_ms: int) -> bytes:
+    """Returns the part of a row before its value."""
+    if expire_ms:
+        return _EXPIRING_HEADER.pack(created, modified, writes | _EXPIRES, lease_id, expire_ms)
+    return HEADER.pack(created, modified, writes, lease_id)
+
+
 def encode_next(
     previous: bytes | None, value: bytes, revision: int, lease_id: int, expire_ms: int
 ) -> tuple[bytes, int]:
     """Returns the row that replaces `previous` (None: there was none) at `revision`, and the lease that the
     key was attached to before (0: none)."""
-    create_revision, version, lease_before = revision, 0, 0
+    created, writes, lease_before = revision, 0, 0
     if previous is not None:
-        create_revision, _, version, lease_before = HEADER.unpack_from(previous)
-        if has_deadline(previous):
-            version -= _EXPIRES
-    if expire_ms:
-        header = _EXPIRING_HEADER.pack(create_revision, revision, _EXPIRES + version + 1, lease_id, expire_ms)
-    else:
-        header = HEADER.pack(create_revision, revision, version + 1, lease_id)
-    return header + value, lease_before
+        created, writes, lease_before = create_revision(previous), version(previous), attached_lease(previous)
+    return encode_header(created, revision, writes + 1, lease_id, expire_ms) + value, lease_before
 
 
 def with_deadline(row: bytes, expire_ms: int) -> bytes:
     """Returns a row that differs only in its deadline."""
-    create_revision, modified, version, lease_id = HEADER.unpack_from(row)
-    header = _EXPIRING_HEADER.pack(create_revision, modified, version | _EXPIRES, lease_id, expire_ms)
+    created, modified, writes, lease_id = HEADER.unpack_from(row)
+    header = _EXPIRING_HEADER.pack(created, modified, writes | _EXPIRES, lease_id, expire_ms)
     return header + row[value_at(row) :]
 
 
@@ -69,7 +71,7 @@ def has_deadline(row: bytes) -> bool:
 
 def deadline(row: bytes) -> int:
     """Returns when the row expires; 0: never."""
-    return int.from_bytes(row[_DEADLINE], "big") if has_deadline(row) else 0
+    return binary.number_at(row, _DEADLINE_AT) if has_deadline(row) else 0
 
 
 def has_expired(row: bytes, clock_ms: int) -> bool:
@@ -79,14 +81,24 @@ def has_expired(row: bytes, clock_ms: int) -> bool:
 
 def value_at(row: bytes) -> int:
     """Returns the offset of the row's value."""
-    return _EXPIRING_HEADER.size if has_deadline(row) else HEADER.size
+    return _DEADLINE_AT + 8 if has_deadline(row) else _DEADLINE_AT
+
+
+def create_revision(row: bytes) -> int:
+    """Returns the revision that created the row."""
+    return binary.number_at(row, _CREATED_AT)
+
+
+def version(row: bytes) -> int:
+    """Returns how often the row has been written."""
+    return binary.number_at(row, _VERSION_AT) & ~_EXPIRES
 
 
 def mod_revision(row: bytes | None) -> int:
     """Returns the revision that last wrote the row; 0 if there is none."""
-    return 0 if row is None else int(HEADER.unpack_from(row)[1])
+    return 0 if row is None else binary.number_at(row, _MODIFIED_AT)
 
 
 def attached_lease(row: bytes) -> int:
     """Returns the lease the row is attached to; 0: none."""
-    return int.from_bytes(row[_LEASE], "big")
+    return binary.number_at(row, _LEASE_AT)

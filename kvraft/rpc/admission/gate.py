@@ -165,15 +165,15 @@ class Gate(grpc.GenericRpcHandler):
         operation = of_rpc(name) if name.startswith("kvraft.") else policy.GRPC_OPERATION
         # A Pipeline parses its own requests, because a refused batch does not end it.
         decode = _decoder(None if operation == _PIPELINE else handler.request_deserializer)
-        encode = handler.response_serializer
+        encode = _encoder(handler.response_serializer)
         if not handler.response_streaming:
             serve = self._unary(operation, handler.unary_unary or handler.stream_unary, decode, encode)
             return grpc.stream_unary_rpc_method_handler(serve)
         if handler.request_streaming:
             serve = self._bidirectional_stream(operation, handler.stream_stream)
-            return grpc.stream_stream_rpc_method_handler(serve, decode, _encoder(encode))
+            return grpc.stream_stream_rpc_method_handler(serve, decode, encode)
         serve = self._server_stream(operation, handler.unary_stream, decode)
-        return grpc.stream_stream_rpc_method_handler(serve, None, _encoder(encode))
+        return grpc.stream_stream_rpc_method_handler(serve, None, encode)
 
     async def _begin_call(self, context: Context, operation: Operation, *, is_stream: bool = False) -> Call:
         """Counts and authenticates a new call. Raises RequestError."""

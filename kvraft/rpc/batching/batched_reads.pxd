@@ -6,7 +6,7 @@ from kvraft.machine.records cimport has_deadline
 from kvraft.rpc.admission cimport policy
 from kvraft.rpc.batching.call_group cimport CallGroup
 from kvraft.rpc.core.header cimport header_field
-from kvraft.rpc.kv.kv_responses cimport write_key_value
+from kvraft.rpc.kv.key_values cimport write_row
 
 @cython.final
 cdef class BatchedReads:

@@ -9,7 +9,7 @@ from kvraft.api.errors import RequestError
 from kvraft.api.operations import operations
 from kvraft.api.protowire import Writer
 from kvraft.machine import fields, keys
-from kvraft.machine.records import KvRecord, has_deadline
+from kvraft.machine.records import has_deadline
 from kvraft.node.serving import Serving
 from kvraft.rpc.admission import policy
 from kvraft.rpc.admission.calls import SMALL_RESPONSE_BYTES
@@ -17,8 +17,8 @@ from kvraft.rpc.batching.call_group import CallGroup
 from kvraft.rpc.core.header import ResponseHeaders, header_field
 from kvraft.rpc.kv.deadlines import Deadlines
 from kvraft.rpc.kv.key_pages import stored_key
+from kvraft.rpc.kv.key_values import write_row
 from kvraft.rpc.kv.kv_requests import check_key, check_owner
-from kvraft.rpc.kv.kv_responses import write_key_value
 from kvraft.v1 import common_pb2, kv_pb2
 
 if TYPE_CHECKING:
@@ -118,7 +118,5 @@ def _response(header: bytes, key: bytes, row: bytes | None) -> bytes:
         return header
     writer = Writer()
     writer.fields(header)
-    start = writer.begin(fields.GetResponse_kv)
-    write_key_value(writer, key, KvRecord.decode(row))
-    writer.end(start)
+    write_row(writer, fields.GetResponse_kv, key, row)
     return writer.take()

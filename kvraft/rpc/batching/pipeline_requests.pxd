@@ -7,7 +7,7 @@ from kvraft.machine.send_result cimport SendResult
 from kvraft.rpc.commands cimport responses
 from kvraft.rpc.core.header cimport header_field
 from kvraft.rpc.kv.kv_requests cimport write_put
-from kvraft.rpc.kv.kv_responses cimport write_key_value
+from kvraft.rpc.kv.key_values cimport write_row
 from kvraft.rpc.users.messages cimport message_requests
 
 @cython.final

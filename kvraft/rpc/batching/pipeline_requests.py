@@ -12,7 +12,6 @@ from kvraft.api.limits import KEY_BYTES_MAX, LIST_WORK_MAX, VALUE_BYTES_MAX
 from kvraft.api.operations import operations
 from kvraft.api.protowire import Writer, field_size
 from kvraft.machine import fields, plain
-from kvraft.machine.records import KvRecord
 from kvraft.machine.results import Answer, Failed, UserDataResult
 from kvraft.machine.send_result import SendResult
 from kvraft.machine.work import RECIPIENT_WORK
@@ -26,8 +25,8 @@ from kvraft.rpc.commands.writes import COMMANDS
 from kvraft.rpc.core import rules
 from kvraft.rpc.core.header import header_field
 from kvraft.rpc.core.rules import STEP_BYTES_MAX, Write, check_not_empty, invalid, within
+from kvraft.rpc.kv.key_values import write_row
 from kvraft.rpc.kv.kv_requests import check_key, check_owner, write_put
-from kvraft.rpc.kv.kv_responses import write_key_value
 from kvraft.rpc.users.messages import message_requests
 from kvraft.storage.interfaces import StateReader
 from kvraft.v1 import kv_pb2, message_pb2, pipeline_pb2, user_data_pb2
@@ -216,9 +215,7 @@ def read_results(keys: Iterable[bytes], rows: Iterator[bytes | None]) -> bytes:
         start = writer.begin(fields.PipelineResponse_values)
         if row is not None:
             bytes_left -= len(row)
-            kv = writer.begin(fields.ReadResult_kv)
-            write_key_value(writer, key, KvRecord.decode(row))
-            writer.end(kv)
+            write_row(writer, fields.ReadResult_kv, key, row)
         writer.end(start)
         if bytes_left <= 0:
             break

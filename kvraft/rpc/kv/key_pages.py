@@ -7,21 +7,19 @@ from dataclasses import dataclass
 from typing import TypeVar, cast
 
 from kvraft.machine import keys
-from kvraft.machine.records import KvRecord, has_expired, value_at
+from kvraft.machine.records import has_expired
 from kvraft.machine.users.core.keys import keys_prefix
 from kvraft.machine.users.core.owned_keys import OwnerRows, are_hidden
 from kvraft.rpc.core.page_tokens import unknown_token
 from kvraft.rpc.kv.kv_requests import Bounds, check_key, check_owned_key
-from kvraft.rpc.kv.kv_responses import key_value
 from kvraft.storage.interfaces import LayeredReader, StateReader
-from kvraft.v1 import kv_pb2
 
 PAGE_BYTES_MAX = 1 << 20
 """A page ends when its keys and values reach this size, so its last value may exceed it."""
-SLICE_ROWS_MAX = 100
+SLICE_ROWS_MAX = 500
 SLICE_BYTES_MAX = 256 << 10
-"""The slice that a long read takes between yields to the event loop, and a page of StreamRange. Slices of 500
-rows make streams about a third faster, but triple the latency of concurrent puts."""
+"""The slice that a long read takes between yields to the event loop, and a page of StreamRange. A concurrent
+write waits for several slices."""
 _TOMBSTONE_BYTES = 2 << 10
 """The share of a slice that a deleted row takes."""
 _QUERY = struct.Struct(">HH??")
@@ -95,7 +93,8 @@ class Slices:
 
     def take(self, rows_max: int = SLICE_ROWS_MAX) -> list[Row]:
         """Returns the next slice, with at most `rows_max` rows."""
-        rows, size_bytes, rows_max = list[Row](), 0, min(rows_max, SLICE_ROWS_MAX)
+        rows: list[Row] = []
+        size_bytes, rows_max = 0, min(rows_max, SLICE_ROWS_MAX)
         for row_key, row in self._rows:
             if row is None:
                 size_bytes += _TOMBSTONE_BYTES
@@ -115,9 +114,3 @@ class Slices:
         start, end = self._bounds
         rest = (start, self._last) if self._reverse else (self._last + b"\0", end)
         self._rows = key_space(reader, self._owner_id).scan_with_tombstones(*rest, reverse=self._reverse)
-
-
-def row_message(row: Row, *, keys_only: bool) -> kv_pb2.KeyValue:
-    """Returns a stored row as an API message."""
-    record = KvRecord.decode(row[1][: value_at(row[1])] if keys_only else row[1])
-    return key_value(keys.kv_user_key(row[0]), record)

@@ -1,5 +1,3 @@
 from kvraft.api.protowire cimport Writer
 from kvraft.machine cimport fields
-
-cpdef write_key_value(Writer writer, bytes key, record)
-cpdef key_value(bytes key, record)
+from kvraft.rpc.kv.key_values cimport key_value

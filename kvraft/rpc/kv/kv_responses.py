@@ -25,30 +25,10 @@ from kvraft.machine.results import (
     TxnOperationResult,
     TxnResult,
 )
+from kvraft.rpc.kv.key_values import key_value
 from kvraft.v1 import kv_pb2, lease_pb2
 
 _UINT64_VALUES = 1 << 64
-
-
-def write_key_value(writer: Writer, key: bytes, record: KvRecord) -> None:
-    """Writes the fields of a `KeyValue`."""
-    value, create_revision, mod_revision, version, lease_id, expire_ms = record
-    writer.data(fields.KeyValue_key, key)
-    if value:
-        writer.data(fields.KeyValue_value, value)
-    writer.integer(fields.KeyValue_create_revision, create_revision)
-    writer.integer(fields.KeyValue_mod_revision, mod_revision)
-    writer.integer(fields.KeyValue_version, version)
-    writer.integer(fields.KeyValue_lease_id, lease_id)
-    if expire_ms:
-        writer.timestamp(fields.KeyValue_expire_time, expire_ms)
-
-
-def key_value(key: bytes, record: KvRecord) -> kv_pb2.KeyValue:
-    """Returns a record as an API message."""
-    writer = Writer()
-    write_key_value(writer, key, record)
-    return kv_pb2.KeyValue.FromString(writer.take())
 
 
 def found(key: bytes, record: KvRecord | None) -> kv_pb2.KeyValue | None:

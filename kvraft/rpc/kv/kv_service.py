@@ -26,7 +26,8 @@ from kvraft.rpc.core.freshness import check_served, until_fresh
 from kvraft.rpc.core.header import ResponseHeaders
 from kvraft.rpc.kv import kv_requests, kv_responses
 from kvraft.rpc.kv.deadlines import Deadlines, advance_time
-from kvraft.rpc.kv.key_pages import PAGE_BYTES_MAX, Query, Slices, key_space, row_message, stored_key
+from kvraft.rpc.kv.key_pages import PAGE_BYTES_MAX, Query, Row, Slices, key_space, stored_key
+from kvraft.rpc.kv.key_values import encode_page
 from kvraft.rpc.kv.kv_requests import Bounds
 from kvraft.rpc.kv.owned_key_pages import OwnedKeyPages
 from kvraft.rpc.kv.watch_service import WatchService
@@ -81,12 +82,12 @@ class KvServicer:
         await self._take_turn()
         return Deadlines(node, consistency, max(least_ms, node.clock_ms)).clock_ms
 
-    async def Range(self, request: kv_pb2.RangeRequest, _context: Context) -> kv_pb2.RangeResponse:
+    async def Range(self, request: kv_pb2.RangeRequest, _context: Context) -> bytes:
         bounds, owner_id = kv_requests.check_range(request.range), kv_requests.check_owner(request)
         query = Query(bounds, request.reverse, request.keys_only, owner_id)
         page_size = rules.check_page_size(request.page_size)
         if request.count_only:
-            return await self._count(query, request)
+            return (await self._count(query, request)).SerializeToString()
         last_key, page_revision = page_tokens.decode(query.encoded, request.page_token)
         bounds = query.after(last_key) if last_key else query.bounds
         await until_fresh(self._node, request.consistency, request.min_revision, page_revision)
@@ -94,20 +95,18 @@ class KvServicer:
         revision = self._node.revision
         slices = Slices(self._node.stored, bounds, clock_ms, owner_id, reverse=query.reverse)
         page, more = await self._page(query, slices, page_size)
-        return kv_pb2.RangeResponse(
-            header=self._headers.at(revision),
-            kvs=page,
-            next_page_token=page_tokens.encode(query.encoded, revision, page[-1].key) if more else "",
-        )
+        token = page_tokens.encode(query.encoded, revision, keys.kv_user_key(page[-1][0])) if more else ""
+        head = kv_pb2.RangeResponse(header=self._headers.at(revision), next_page_token=token)
+        return encode_page(head.SerializeToString(), page, not query.keys_only)
 
     async def ListOwnedKeys(
         self, request: kv_pb2.ListOwnedKeysRequest, context: Context
     ) -> kv_pb2.ListOwnedKeysResponse:
         return await self._owned.serve(request, context)
 
-    async def _page(self, query: Query, slices: Slices, page_size: int) -> tuple[list[kv_pb2.KeyValue], bool]:
+    async def _page(self, query: Query, slices: Slices, page_size: int) -> tuple[list[Row], bool]:
         """Returns a page of the current revision, and whether more keys follow."""
-        page, size_bytes, taken = list[kv_pb2.KeyValue](), 0, 0
+        page, size_bytes, taken = list[Row](), 0, 0
         with ExitStack() as stack:
             while not slices.has_ended:
                 if taken == _DIRECT_SLICES_MAX:
@@ -118,8 +117,8 @@ class KvServicer:
                 for row in slices.take(page_size + 1 - len(page)):
                     if len(page) == page_size or size_bytes >= PAGE_BYTES_MAX:
                         return page, True
-                    page.append(row_message(row, keys_only=query.keys_only))
-                    size_bytes += len(row[0]) - 1 + (0 if query.keys_only else len(row[1]) - value_at(row[1]))
+                    page.append(_without_value(row) if query.keys_only else row)
+                    size_bytes += len(row[0]) - 1 + len(page[-1][1]) - value_at(row[1])
         return page, False
 
     async def _count(self, query: Query, request: kv_pb2.RangeRequest) -> kv_pb2.RangeResponse:
@@ -142,16 +141,18 @@ class KvServicer:
         await until_fresh(self._node, request.consistency, request.min_revision)
         clock_ms = await self._begin_range(owner_id, bounds, request.consistency)
         header, compacted = self._headers.at(self._node.revision), kv.compact_revision(self._node.state)
-        left = request.limit or sys.maxsize
+        head = kv_pb2.StreamRangeResponse(header=header, compact_revision=compacted).SerializeToString()
+        left = min(request.limit or sys.maxsize, sys.maxsize)
         with self._node.views.open() as view:
             view.verifies_pages = not request.limit  # as for an export
             slices, is_first = Slices(view, bounds, clock_ms, owner_id, reverse=request.reverse), True
             while True:
-                page = [row_message(row, keys_only=request.keys_only) for row in slices.take(left)]
+                page = slices.take(left)
                 left -= len(page)
                 is_last = slices.has_ended or not left
                 if page or (is_first and is_last):  # an empty one has the revision in its header
-                    response = kv_pb2.StreamRangeResponse(header=header, kvs=page, compact_revision=compacted)
+                    response = encode_page(head, page, not request.keys_only)
+                    page.clear()  # the client may be slow to read
                     await send(context, response, self._reader_timeout_s)
                     is_first = False
                 if is_last:
@@ -165,3 +166,7 @@ class KvServicer:
 
     async def Watch(self, requests: AsyncIterator[kv_pb2.WatchRequest], context: Context) -> None:
         await self._watches.serve(requests, context)
+
+
+def _without_value(row: Row) -> Row:
+    return row[0], row[1][: value_at(row[1])]

@@ -21,7 +21,7 @@ from kvraft.rpc.core.freshness import check_served, until_fresh
 from kvraft.rpc.core.header import ResponseHeaders
 from kvraft.rpc.kv import kv_requests
 from kvraft.rpc.kv.key_pages import PAGE_BYTES_MAX, Query
-from kvraft.rpc.kv.kv_responses import key_value
+from kvraft.rpc.kv.key_values import key_value
 from kvraft.v1 import kv_pb2
 
 _METHOD = kv_pb2.DESCRIPTOR.services_by_name["KvService"].methods_by_name["ListOwnedKeys"]

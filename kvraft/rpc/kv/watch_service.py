@@ -13,7 +13,6 @@ from contextlib import aclosing
 from kvraft.api.errors import RequestError
 from kvraft.api.reasons import Reason
 from kvraft.machine import keys
-from kvraft.machine.records import KvRecord
 from kvraft.node.reads.read_turns import ReadTurns
 from kvraft.node.serving import Serving
 from kvraft.node.watches.watching import Canceled, Created, WatchOrder, WatchStream
@@ -24,9 +23,8 @@ from kvraft.rpc.core.header import ResponseHeaders, header_field
 from kvraft.rpc.core.pacing import Wakeup
 from kvraft.rpc.core.rules import invalid
 from kvraft.rpc.core.watch_responses import PROGRESS_INTERVAL_S, Page, Response, WatchResponses
+from kvraft.rpc.kv.key_values import encode_event
 from kvraft.rpc.kv.kv_requests import check_range
-from kvraft.rpc.kv.kv_responses import key_value
-from kvraft.storage.interfaces import Change
 from kvraft.v1 import kv_pb2
 
 
@@ -45,7 +43,7 @@ class WatchService:
         self._node = node
         self._headers = headers
         self._reader_timeout_s = reader_timeout_s
-        self._responses = WatchResponses(_event, ReadTurns(node.cells.now_s), progress_interval_s)
+        self._responses = WatchResponses(encode_event, ReadTurns(node.cells.now_s), progress_interval_s)
 
     async def serve(self, requests: AsyncIterator[kv_pb2.WatchRequest], context: Context) -> None:
         """Serves a stream until the client leaves or the node stops, or until the client has closed its side
@@ -153,19 +151,3 @@ def _create(stream: WatchStream, create: kv_pb2.WatchCreate) -> None:
             progress=create.progress_notify,
         )
     )
-
-
-def _event(revision: int, change: Change, previous: bool) -> bytes:
-    """Implements `watch_responses.Encode` for the change of a key."""
-    row_key, row, before = change
-    if not previous:
-        before = None
-    key = keys.kv_user_key(row_key)
-    event = kv_pb2.Event(
-        kind=kv_pb2.EVENT_KIND_DELETE if row is None else kv_pb2.EVENT_KIND_PUT,
-        kv=kv_pb2.KeyValue(key=key, mod_revision=revision)
-        if row is None
-        else key_value(key, KvRecord.decode(row)),
-        previous=None if before is None else key_value(key, KvRecord.decode(before)),
-    )
-    return kv_pb2.WatchResponse(events=[event]).SerializeToString()

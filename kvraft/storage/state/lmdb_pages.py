@@ -38,6 +38,7 @@ _OVERFLOW_PAGE = struct.Struct("<Q2xHI")
 _NODE = struct.Struct("<IHH")
 """`MDB_node`: the value's size, flags and the key's size. In a branch, the first two are the child's
 number."""
+_NODE_BYTES = _NODE.size
 _BRANCH, _LEAF, _OVERFLOW = 1, 2, 4
 _IS_LARGE, _IS_TREE = 1, 2
 _INTEGER_KEYS, _DEPTH_MAX = 8, 32
@@ -119,12 +120,12 @@ class Pages:
         number, low, high = child
         page = self._read(number, self._page_bytes)
         found, found_kind, lower, upper = _PAGE.unpack_from(page)
-        nodes = list[_Node]()
+        nodes: list[_Node] = []
         with contextlib.suppress(struct.error):
             for offset in struct.unpack_from(f"<{(lower - _PAGE.size) // 2}H", page, _PAGE.size):
                 size, node_flags, key_bytes = _NODE.unpack_from(page, offset)
-                at = offset + _NODE.size + key_bytes
-                key = page[offset + _NODE.size : at]
+                at = offset + _NODE_BYTES + key_bytes
+                key = page[offset + _NODE_BYTES : at]
                 if kind == _BRANCH:
                     nodes.append((key, page[offset : offset + 6]))
                     size = 0
@@ -135,7 +136,7 @@ class Pages:
                     count = 1 + (_PAGE.size - 1 + size) // self._page_bytes
                     nodes.append((key, (range(first, first + count), size)))
                     size = 8
-                upper += (_NODE.size + key_bytes + size + 1) & ~1
+                upper += (_NODE_BYTES + key_bytes + size + 1) & ~1
         if is_free_list:  # its keys are little-endian numbers
             nodes = [(key[::-1], value) for key, value in nodes]
         keys = [key for key, _ in nodes[kind == _BRANCH :]]  # LMDB ignores the first key of a branch

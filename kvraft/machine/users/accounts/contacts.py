@@ -11,6 +11,7 @@ from __future__ import annotations
 import struct
 from collections.abc import Iterator, Sequence
 from copy import copy
+from operator import itemgetter
 from typing import NamedTuple
 
 from kvraft.api.limits import CONTACTS_MAX
@@ -67,11 +68,15 @@ def find(state: StateReader, user_id: str, contact_id: str) -> contact_pb2.Conta
 
 def scan(state: StateReader, user_id: str, after: str = "") -> Iterator[contact_pb2.Contact]:
     """Yields a user's contacts in ID order, starting after `after`."""
+    return map(contact_pb2.Contact.FromString, scan_encoded(state, user_id, after))
+
+
+def scan_encoded(state: StateReader, user_id: str, after: str = "") -> Iterator[bytes]:
+    """Like `scan`, without decoding them."""
     start, end = keys.of_user_range(user_id, b"c")
     if after:
         start = keys.contact_key(user_id, after) + b"\x00"
-    for _, row in state.scan(start, end):
-        yield contact_pb2.Contact.FromString(row)
+    return map(itemgetter(1), state.scan(start, end))
 
 
 def changes_after(

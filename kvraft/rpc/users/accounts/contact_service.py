@@ -14,6 +14,7 @@ from collections.abc import Iterator
 from typing import NamedTuple
 
 from kvraft.api.errors import RequestError
+from kvraft.api.protowire import repeated
 from kvraft.api.reasons import Reason
 from kvraft.machine.users.accounts import blocks, contacts
 from kvraft.machine.users.accounts.contacts import ContactChange
@@ -74,7 +75,7 @@ class ContactServicer(UserService):
 
     async def ListContacts(
         self, request: contact_pb2.ListContactsRequest, _context: Context
-    ) -> contact_pb2.ListContactsResponse:
+    ) -> contact_pb2.ListContactsResponse | bytes:
         """Lists all contacts by ID or, with `since_revision`, the changes and deletions since then."""
         check_user_id("user_id", request.user_id)
         since = request.since_revision if request.HasField("since_revision") else None
@@ -86,21 +87,19 @@ class ContactServicer(UserService):
         state = await self._fresh(request.consistency, request.min_revision, known)
         user = user_of(state, request.user_id)
         header = self._header()
-        changes: Iterator[ContactChange]
-        if since is None:
-            every = contacts.scan(state, request.user_id, place.contact_id)
-            changes = (ContactChange(0, contact.contact_id, contact) for contact in every)
-        else:
-            after = max(since, place.revision)
-            if since > header.revision:
-                raise _resync_required(since, f"but the cluster is only at revision {header.revision}")
-            # A client that starts from revision 0 has no contacts, so it cannot miss a compacted deletion.
-            floor = contacts.floor_revision(user)
-            is_within_floor = place.revision == floor > since  # the page ended amid that revision's deletions
-            if since and (after < floor or is_within_floor):
-                raise _resync_required(since, f"but deletions up to revision {floor} may have been compacted")
-            changes = contacts.changes_after(state, request.user_id, after, place.contact_id)
         sync_revision = place.sync_revision or header.revision
+        if since is None:
+            rows = contacts.scan_encoded(state, request.user_id, place.contact_id)
+            return _page_of_contacts(page, rows, header, sync_revision)
+        after = max(since, place.revision)
+        if since > header.revision:
+            raise _resync_required(since, f"but the cluster is only at revision {header.revision}")
+        # A client that starts from revision 0 has no contacts, so it cannot miss a compacted deletion.
+        floor = contacts.floor_revision(user)
+        is_within_floor = place.revision == floor > since  # the page ended amid that revision's deletions
+        if since and (after < floor or is_within_floor):
+            raise _resync_required(since, f"but deletions up to revision {floor} may have been compacted")
+        changes = contacts.changes_after(state, request.user_id, after, place.contact_id)
         found, token = page.take(
             changes,
             header.revision,
@@ -160,6 +159,22 @@ class _Place(NamedTuple):
     @property
     def packed(self) -> bytes:
         return _REVISIONS.pack(self.sync_revision, self.revision) + self.contact_id.encode()
+
+
+def _page_of_contacts(
+    page: Page, rows: Iterator[bytes], header: common_pb2.ResponseHeader, sync_revision: int
+) -> bytes:
+    """Returns an encoded ListContactsResponse. The stored rows are its `contacts` already."""
+    found, token = page.take(
+        rows,
+        header.revision,
+        size_of=len,
+        last_of=lambda last: _Place(sync_revision, 0, contact_pb2.Contact.FromString(last).contact_id).packed,
+    )
+    head = contact_pb2.ListContactsResponse(
+        header=header, next_page_token=token, sync_revision=0 if token else sync_revision
+    )
+    return head.SerializeToString() + repeated(head.CONTACTS_FIELD_NUMBER, found)
 
 
 def _size_of(change: ContactChange) -> int:
