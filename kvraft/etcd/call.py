@@ -33,6 +33,8 @@ class Shared:
     """The `Snapshot` of each truncated range, least recently used first."""
     queues: dict[tuple[Caller, bytes], Any] = field(default_factory=dict)
     """Each `WaitQueue`, by the name of its lock or election."""
+    renewals: dict[Caller, Any] = field(default_factory=dict)
+    """The `_Renewal` that is still gathering each caller's leases."""
     watches: int = 0
 
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable
+from dataclasses import replace
 
 from kvraft.api.limits import LEASE_TTL_MS_MAX, LEASE_TTL_MS_MIN
 from kvraft.client.errors import LeaseNotFound
@@ -16,6 +17,8 @@ from kvraft.v1 import auth_pb2, lease_pb2
 
 _RENEWAL_BATCH_MAX = 1_000
 """The maximum number of leases in one KeepAliveLeases request."""
+_GATHER_S = 0.002
+"""How long such a request waits for further leases."""
 _PAGE_SIZE = 1_000
 
 
@@ -64,17 +67,40 @@ async def keep_alive(
             if 0 in batch:  # an invalid ID, for which a node would reject the whole batch
                 await send(rpc_pb2.LeaseKeepAliveResponse(header=await _current_header(call)))
             if lease_ids := [lease_id for lease_id in batch if lease_id]:
-                result = await call.renew(lease_ids)
-                for renewal in result.renewals:
-                    await send(_renewed(result, renewal))
+                renewal = call.shared.renewals.get(call.caller)
+                if renewal is None or len(renewal.lease_ids) + len(lease_ids) > _RENEWAL_BATCH_MAX:
+                    renewal = call.shared.renewals[call.caller] = _Renewal(call)
+                for response in await renewal.include(lease_ids):
+                    await send(response)
 
 
-def _renewed(
-    result: lease_pb2.KeepAliveLeasesResponse, renewal: lease_pb2.KeepAliveLeasesResponse.Renewal
-) -> rpc_pb2.LeaseKeepAliveResponse:
-    return rpc_pb2.LeaseKeepAliveResponse(
-        header=header(result.header), ID=to_signed(renewal.lease_id), TTL=renewal.ttl_ms // 1_000
-    )
+class _Renewal:
+    """One request that renews the leases of several streams of a caller."""
+
+    def __init__(self, call: EtcdCall) -> None:
+        self.lease_ids: list[int] = []
+        # The deadline of one stream must not fail the others.
+        self._task = asyncio.create_task(self._renew(replace(call, timeout_s=None)))
+        self._task.add_done_callback(lambda task: task.cancelled() or task.exception())  # all may have left
+
+    async def include(self, lease_ids: list[int]) -> list[rpc_pb2.LeaseKeepAliveResponse]:
+        """Adds leases to the request, and returns their responses. Raises KvraftError."""
+        first = len(self.lease_ids)
+        self.lease_ids += lease_ids
+        await asyncio.wait([self._task])
+        result = self._task.result()
+        return [
+            rpc_pb2.LeaseKeepAliveResponse(
+                header=header(result.header), ID=to_signed(each.lease_id), TTL=each.ttl_ms // 1_000
+            )
+            for each in result.renewals[first : first + len(lease_ids)]
+        ]
+
+    async def _renew(self, call: EtcdCall) -> lease_pb2.KeepAliveLeasesResponse:
+        await asyncio.sleep(_GATHER_S)
+        if call.shared.renewals.get(call.caller) is self:
+            del call.shared.renewals[call.caller]
+        return await call.renew(self.lease_ids)
 
 
 async def time_to_live(

@@ -18,7 +18,7 @@ from kvraft.etcd.errors import ErrorKind, EtcdError
 from kvraft.etcd.limits import Budget
 from kvraft.etcd.snapshots import HistoryLostError, Row, Snapshot, check_readable, events_since
 from kvraft.etcd.v3 import rpc_pb2
-from kvraft.etcd.values import header, key_range, key_value
+from kvraft.etcd.values import fill_key_value, header, key_range
 from kvraft.v1 import common_pb2, kv_pb2
 
 _Request = rpc_pb2.RangeRequest
@@ -33,6 +33,8 @@ _ORDERS = frozenset(_Request.SortOrder.values())
 _SORTED_ROW_BYTES = 160
 """The memory of a row that waits to be sorted, apart from its data."""
 _PART_BYTES = 256 << 10
+_SMALL_KEYS_MAX = 100
+"""A range with at most this many keys is read without a stream."""
 
 
 async def read(call: EtcdCall, request: rpc_pb2.RangeRequest, budget: Budget | None = None) -> bytes:
@@ -68,6 +70,10 @@ async def _parts(
         await check_readable(call, keys or KeyRange.single(request.key), revision)
     if keys is None or not request.range_end:
         yield await _read_one(call, request, can_match=keys is not None)
+        return
+    may_be_small = not (revision or request.count_only or limit)
+    if may_be_small and (small := await _read_small(call, request, keys)) is not None:
+        yield small
         return
     stops_early = limit and (request.sort_target == _Request.KEY or can_push_down_limit(request))
     if stops_early and not request.count_only:
@@ -183,10 +189,10 @@ def select(request: rpc_pb2.RangeRequest, found: Sequence[Row]) -> rpc_pb2.Range
 
 
 def _part(request: rpc_pb2.RangeRequest, rows: Iterable[Row]) -> rpc_pb2.RangeResponse:
-    response = rpc_pb2.RangeResponse(kvs=map(key_value, rows))
-    if request.keys_only:
-        for kv in response.kvs:
-            kv.ClearField("value")
+    response = rpc_pb2.RangeResponse()
+    add, has_values = response.kvs.add, not request.keys_only
+    for row in rows:
+        fill_key_value(add(), row, has_values)
     return response
 
 
@@ -211,14 +217,35 @@ def _filtered(request: rpc_pb2.RangeRequest, rows: Sequence[Row]) -> Sequence[Ro
     ]
 
 
+async def _read_small(
+    call: EtcdCall, request: rpc_pb2.RangeRequest, keys: KeyRange
+) -> rpc_pb2.RangeResponse | None:
+    """Reads a range at the current revision with one call. Returns None if that does not cover it."""
+    query = kv_pb2.RangeRequest(
+        range=keys.to_message(),
+        page_size=_SMALL_KEYS_MAX,
+        keys_only=not wants_values(request),
+        consistency=_consistency(request),
+    )
+    page = await call.invoke(query, kv_pb2.RangeResponse)
+    if page.next_page_token:
+        return None
+    response = select(request, page.kvs)
+    response.header.CopyFrom(header(page.header))
+    return response
+
+
+def _consistency(request: rpc_pb2.RangeRequest) -> common_pb2.Consistency:
+    is_stale = request.serializable and not request.revision
+    return common_pb2.CONSISTENCY_STALE if is_stale else common_pb2.CONSISTENCY_LINEARIZABLE
+
+
 async def _read_one(
     call: EtcdCall, request: rpc_pb2.RangeRequest, *, can_match: bool
 ) -> rpc_pb2.RangeResponse:
     """Reads a single key. For an empty range (not `can_match`), the read only supplies the revision."""
-    is_stale = request.serializable and not request.revision
-    consistency = common_pb2.CONSISTENCY_STALE if is_stale else common_pb2.CONSISTENCY_LINEARIZABLE
     result = await call.invoke(
-        kv_pb2.GetRequest(key=request.key, consistency=consistency), kv_pb2.GetResponse
+        kv_pb2.GetRequest(key=request.key, consistency=_consistency(request)), kv_pb2.GetResponse
     )
     kv: Row | None = result.kv if result.HasField("kv") else None
     now = result.header.revision

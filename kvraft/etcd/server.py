@@ -31,7 +31,8 @@ from kvraft.proxy.auth_check import AuthCheck
 from kvraft.proxy.backend import Backend, auth_disabled
 from kvraft.tls.credentials import PortCredentials
 from kvraft.tls.renewal import POLL_INTERVAL_S, renew
-from kvraft.wire.servers import SERVER_OPTIONS, listen, method_handler
+from kvraft.transport.limits import Limits
+from kvraft.wire.servers import listen, method_handler, server
 from kvraft.wire.status import unexpected
 
 _HANDLERS: dict[str, Callable[..., Awaitable[Any]]] = {
@@ -65,7 +66,6 @@ _HANDLERS: dict[str, Callable[..., Awaitable[Any]]] = {
 a function that sends a response."""
 _QUEUED_RESPONSES_MAX = 16
 """The queue length at which a slow client applies backpressure to its stream's handler."""
-_NO_LIMIT = -1
 _STOP_GRACE_S = 2.0
 """The shutdown timeout for calls in flight. Watches never finish on their own."""
 _log = structlog.get_logger(__name__)
@@ -81,13 +81,12 @@ class EtcdServer:
         self._backend = backend
         self._shared = Shared()
         self._advertised = advertised
-        self._server = grpc.aio.server(
-            options=[
-                *SERVER_OPTIONS,
-                ("grpc.max_receive_message_length", CLIENT_MESSAGE_BYTES_MAX),
-                ("grpc.max_send_message_length", _NO_LIMIT),  # etcd returns a range in one message
-                ("grpc.max_allowed_incoming_connections", connections_max),
-            ]
+        self._server = server(
+            Limits(
+                message_bytes_max=CLIENT_MESSAGE_BYTES_MAX,
+                sent_bytes_max=2 * limits.RESPONSE_BYTES_MAX,  # the handlers enforce the limit, with a reason
+                connections_max=connections_max,
+            )
         )
         served: list[grpc.GenericRpcHandler] = []
         for file in (rpc_pb2, lock_pb2, election_pb2):

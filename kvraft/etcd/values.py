@@ -19,14 +19,19 @@ _LEASE_ID_COUNT = 1 << 64
 
 def key_value(kv: KeyValue | kv_pb2.KeyValue) -> mvcc.KeyValue:
     """Converts a key-value pair to etcd's message."""
-    return mvcc.KeyValue(
-        key=kv.key,
-        value=kv.value,
-        create_revision=kv.create_revision,
-        mod_revision=kv.mod_revision,
-        version=kv.version,
-        lease=to_signed(kv.lease_id),
-    )
+    converted = mvcc.KeyValue()
+    fill_key_value(converted, kv)
+    return converted
+
+
+def fill_key_value(into: mvcc.KeyValue, kv: KeyValue | kv_pb2.KeyValue, has_value: bool = True) -> None:
+    """Like `key_value`, for an empty field of a response, which saves a copy."""
+    into.key, into.version = kv.key, kv.version
+    into.create_revision, into.mod_revision = kv.create_revision, kv.mod_revision
+    if has_value:
+        into.value = kv.value
+    if kv.lease_id:
+        into.lease = to_signed(kv.lease_id)
 
 
 def header(header: common_pb2.ResponseHeader) -> rpc_pb2.ResponseHeader:

@@ -16,7 +16,7 @@ from kvraft.etcd.errors import ErrorKind, EtcdError, etcd_error_of
 from kvraft.etcd.snapshots import check_readable
 from kvraft.etcd.v3 import kv_pb2 as mvcc
 from kvraft.etcd.v3 import rpc_pb2
-from kvraft.etcd.values import header, key_range, key_value
+from kvraft.etcd.values import fill_key_value, header, key_range
 from kvraft.etcd.watch_streams import WatchStream
 from kvraft.v1 import common_pb2, kv_pb2
 
@@ -232,10 +232,11 @@ class _Watch:
             ):
                 parts.append(rpc_pb2.WatchResponse(fragment=True))
                 self._last_part_at = self._parts_bytes
-            added = parts[-1].events.add(type=_TYPES[event.kind], kv=key_value(event.kv))
+            added = parts[-1].events.add(type=_TYPES[event.kind])
+            fill_key_value(added.kv, event.kv)
             # The value before a compacted revision is not readable.
             if event.HasField("previous") and event.kv.mod_revision > self.compact_revision:
-                added.prev_kv.CopyFrom(key_value(event.previous))
+                fill_key_value(added.prev_kv, event.previous)
             self._parts_bytes += added.ByteSize()
         if self._parts_bytes > limits.RESPONSE_BYTES_MAX:
             reason = f"kvraft: the events of a revision exceed {limits.RESPONSE_BYTES_MAX >> 20} MiB"

@@ -26,6 +26,8 @@ class Limits:
     """The limits of one port or channel."""
 
     message_bytes_max: int
+    sent_bytes_max: int = 0
+    """The size of a sent message, if it differs from `message_bytes_max`."""
     connections_max: int = 1
     window_bytes: int = 128 << 10
     """How far a sender may run ahead of the reader on a new stream."""

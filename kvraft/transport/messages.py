@@ -225,7 +225,9 @@ class Messages:
             self._connection.uploads.release(self)
 
     def _check_size(self, verb: str, size_bytes: int) -> None:
-        if size_bytes > (size_max := self._connection.limits.message_bytes_max):
+        limits = self._connection.limits
+        size_max = (verb == "Sent" and limits.sent_bytes_max) or limits.message_bytes_max
+        if size_bytes > size_max:
             details = f"{self.SIDE}: {verb} message larger than max ({size_bytes} vs. {size_max})"
             raise StatusError(grpc.StatusCode.RESOURCE_EXHAUSTED, details)
 
@@ -238,7 +240,7 @@ class Messages:
             return False
         data = message if self._encode is None else self._encode(message)
         if len(data) > self._connection.limits.message_bytes_max:
-            return False  # `write` reports it
+            return False  # `write` checks it
         stream.send_message(data)
         self._connection.flush(at_once)
         return True

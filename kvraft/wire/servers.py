@@ -82,12 +82,14 @@ def method_handler(method: MethodDescriptor, behavior: Callable[..., Any]) -> gr
     )
 
 
-def server_options(*, message_bytes_max: int, connections_max: int) -> ChannelOptions:
+def server_options(
+    *, message_bytes_max: int, connections_max: int, sent_bytes_max: int = 0
+) -> ChannelOptions:
     """See `server`."""
     return [
         *SERVER_OPTIONS,
         ("grpc.max_receive_message_length", message_bytes_max),
-        ("grpc.max_send_message_length", message_bytes_max),
+        ("grpc.max_send_message_length", sent_bytes_max or message_bytes_max),
         ("grpc.max_allowed_incoming_connections", connections_max),
     ]
 
@@ -100,7 +102,9 @@ def server(limits: Limits, transport: TransportSetting = "auto") -> Server:
         return InLoopServer(limits)
     return grpc.aio.server(
         options=server_options(
-            message_bytes_max=limits.message_bytes_max, connections_max=limits.connections_max
+            message_bytes_max=limits.message_bytes_max,
+            connections_max=limits.connections_max,
+            sent_bytes_max=limits.sent_bytes_max,
         )
     )
 
