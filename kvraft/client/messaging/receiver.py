@@ -10,6 +10,7 @@ from __future__ import annotations
 import asyncio
 from collections import deque
 from collections.abc import AsyncGenerator
+from contextlib import aclosing
 from datetime import datetime
 
 from kvraft.api.limits import (
@@ -109,6 +110,9 @@ class ReceivedMessage:
 
     def __repr__(self) -> str:
         return f"<ReceivedMessage {self.seq} from {self.message.sender_id!r}>"
+
+
+_Page = tuple[ReceivedMessage, ...]
 
 
 class _Acks:
@@ -295,6 +299,25 @@ class Reception:
         finally:
             # Also if it is cancelled here: what was acknowledged is said, and no attachment stays behind.
             await self._releases.run(self._leave)
+
+    async def pages(self, messages: AsyncGenerator[ReceivedMessage, None]) -> AsyncGenerator[_Page, None]:
+        """Yields each of `messages` with those that are waiting behind it. The caller may use one only while
+        `is_current`; otherwise this raises the reason next."""
+        async with aclosing(messages):
+            async for first in messages:
+                page = (first, *self._messages)
+                self._messages.clear()
+                yield page
+                if self._failure is None:
+                    self._session.check()
+
+    def is_current(self) -> bool:
+        """Returns whether a received message may still be handed out. Thread-safe."""
+        try:
+            self._session.check()
+        except KvraftError:
+            return False
+        return self._detach is None
 
     async def _leave(self) -> None:
         try:

@@ -6,6 +6,7 @@ import asyncio
 import functools
 import sys
 import threading
+from collections import deque
 from collections.abc import AsyncGenerator, Callable, Coroutine
 from queue import Empty, SimpleQueue
 from types import TracebackType
@@ -24,6 +25,8 @@ ServiceT = TypeVar("ServiceT")
 _SIGNAL_CHECK_S = 0.1
 """Maximum time that a caller blocks before Python can run signal handlers. A signal does not interrupt the
 wait if it arrives just before the wait begins, if another thread receives it, or on Windows."""
+_GATHER_S = 0.002
+"""How long an action waits for further ones, so that acknowledgements share a log entry."""
 
 
 class Block(Protocol):
@@ -47,12 +50,13 @@ class _Call(Generic[ResultT]):
     raised there.
     """
 
-    __slots__ = ("_begin", "_outcome", "_task")
+    __slots__ = ("_begin", "_outcome", "_task", "has_ended")
 
     def __init__(self, begin: Callable[[], Coroutine[Any, Any, ResultT]]) -> None:
         self._begin = begin
         self._task: asyncio.Task[ResultT] | None = None
         self._outcome: SimpleQueue[tuple[ResultT] | BaseException] = SimpleQueue()
+        self.has_ended = False
 
     def result(self) -> ResultT:
         """Waits for it, once. Raises what the coroutine raises, and ClientClosed if it was cancelled."""
@@ -86,7 +90,7 @@ class _Call(Generic[ResultT]):
 
     def _tell(self, task: asyncio.Task[ResultT]) -> None:
         """Passes on the outcome. A cancellation is reported to the waiting thread as a closed client."""
-        self._task = None
+        self._task, self.has_ended = None, True
         if task.cancelled():
             self._outcome.put(ClientClosed())
         elif (error := task.exception()) is not None:
@@ -99,8 +103,10 @@ class LoopThread:
     """Runs coroutines in an event loop of its own thread."""
 
     __slots__ = (
+        "_actions",
         "_binding",
         "_blocked_by",
+        "_is_gathering",
         "_loop",
         "_stopped",
         "_thread",
@@ -110,6 +116,9 @@ class LoopThread:
     )
 
     def __init__(self) -> None:
+        self._actions: deque[Callable[[], object]] = deque()
+        self._is_gathering = False
+        """Whether the loop is going to run `_actions`."""
         self._binding = Binding()
         self._loop = asyncio.new_event_loop()
         self._waiting: set[_Call[Any]] = set()
@@ -167,12 +176,21 @@ class LoopThread:
             raise
         finally:
             self._waiting.discard(call)
-            self._soon(call.cancel)  # if it still runs
+            if not call.has_ended:
+                self._soon(call.cancel)
 
     def call(self, action: Callable[[], object]) -> None:
-        """Does something soon, after what was asked for before."""
+        """Does something within `_GATHER_S`, in order with the other calls."""
         if self.alive:
-            self._soon(action)
+            self._actions.append(action)
+            if not self._is_gathering:
+                self._is_gathering = True
+                self._soon(lambda: self._loop.call_later(_GATHER_S, self._run_actions))
+
+    def _run_actions(self) -> None:
+        self._is_gathering = False  # first, so that an action that is added meanwhile is not left behind
+        while self._actions:
+            self._loop.call_soon(self._actions.popleft())
 
     def stop(self) -> None:
         """Ends the thread, and with ClientClosed whatever other threads wait for. Raises ClientClosed if
@@ -199,6 +217,7 @@ class LoopThread:
         return True
 
     def _start(self, call: _Call[Any]) -> None:
+        self._run_actions()
         if self.is_stopped:
             call.fail(ClientClosed())  # nobody would end it
         else:

@@ -29,7 +29,14 @@ class SyncIterator(Generic[ItemT]):
     ClientClosed.
     """
 
-    def __init__(self, thread: LoopThread, pages: AsyncGenerator[tuple[ItemT, ...], None]) -> None:
+    def __init__(
+        self,
+        thread: LoopThread,
+        pages: AsyncGenerator[tuple[ItemT, ...], None],
+        is_current: Callable[[], bool] = lambda: True,
+    ) -> None:
+        """If `is_current` returns False, the rest of a page is dropped."""
+        self._is_current = is_current
         self._thread = thread
         self._pages = pages
         self._ready: deque[ItemT] = deque()
@@ -43,8 +50,9 @@ class SyncIterator(Generic[ItemT]):
     def __next__(self) -> ItemT:
         with self._turn:
             while not self._is_closed:
-                if self._ready:
+                if self._ready and self._is_current():
                     return self._ready.popleft()
+                self._ready.clear()
                 # A thread hand-over per page, not per item.
                 self._ready.extend(self._next_page())
         raise StopIteration

@@ -74,17 +74,18 @@ class SyncReceivedMessage:
 class SyncReceiver(Closing):
     """The blocking version of `Receiver`. Any thread can stop it with `close`."""
 
-    __slots__ = ("_receiver", "_thread", "queue_empty")
+    __slots__ = ("_receiver", "_reception", "_thread", "queue_empty")
 
     def __init__(self, receiver: Receiver, thread: LoopThread) -> None:
         super().__init__()
         self._receiver = receiver
+        self._reception = receiver._reception
         self._thread = thread
         self.queue_empty = threading.Event()
         """Set once all messages queued before the receiver started are acknowledged."""
 
     def __iter__(self) -> Iterator[SyncReceivedMessage]:
-        return self._opened(SyncIterator(self._thread, self._received()))
+        return self._opened(SyncIterator(self._thread, self._received(), self._reception.is_current))
 
     def acknowledge(self, seq: int) -> None:
         """As `SyncReceivedMessage.ack`, by sequence number."""
@@ -103,14 +104,14 @@ class SyncReceiver(Closing):
 
         self._thread.run(refuse)
 
-    async def _received(self) -> AsyncGenerator[tuple[SyncReceivedMessage], None]:
+    async def _received(self) -> AsyncGenerator[tuple[SyncReceivedMessage, ...], None]:
         empty = self._receiver.queue_empty
         watching = asyncio.ensure_future(empty.wait())
         watching.add_done_callback(lambda _: self.queue_empty.set() if empty.is_set() else None)
         try:
-            async with aclosing(aiter(self._receiver)) as messages:
-                async for message in messages:
-                    yield (SyncReceivedMessage(message, self._thread),)
+            async with aclosing(self._reception.pages(aiter(self._receiver))) as pages:
+                async for page in pages:
+                    yield tuple([SyncReceivedMessage(message, self._thread) for message in page])
         finally:
             watching.cancel()
 
