@@ -118,6 +118,8 @@ class State:
         self.outbox = Ready()
         """The effects that the next `Raft.take_ready` returns."""
         self.reset_election_timer()
+        if self.configuration.has_quorum({node_id}):  # no other node can be the leader
+            self.election_deadline_ms = self.promised_until_ms
 
     @property
     def hard_state(self) -> HardState:
