@@ -28,6 +28,8 @@ from kvraft.proxy.routing import attempts_on
 from kvraft.v1 import media_pb2
 
 CHUNK_BYTES = 256 << 10
+_JOIN_S = 0.05
+"""Pieces that arrive this soon after a write are joined into a whole chunk."""
 _ADMISSION_S = 12.0
 """A node may queue an upload for 10 s."""
 _DISCARD_S, _DISCARD_GAP_S = 30.0, 2.0
@@ -138,14 +140,16 @@ async def _send(call: Call, request: Request, first: media_pb2.UploadMediaReques
     """Forwards the body. The node reports one that is cut off or too long."""
     # Small pieces are joined, but a slow sender's progress must reach the node, and all of a resumable one's.
     size_bytes, joined_bytes = (MEDIA_BYTES_MAX, 1) if first.action else (first.size_bytes, CHUNK_BYTES // 16)
-    pending = bytearray()
+    join_s, clock = 0 if first.action else _JOIN_S, asyncio.get_running_loop().time
+    pending, written_s = bytearray(), clock()
     while size_bytes >= 0 and not request.scope.get(_BODY_READ):
         event = await request.receive()
         request.scope[_BODY_READ] = not event.get("more_body")
         pending += event.get("body", b"")
         size_bytes -= len(event.get("body", b""))
-        while len(pending) >= joined_bytes:
+        while len(pending) >= (CHUNK_BYTES if clock() < written_s + join_s else joined_bytes):
             await _write(call, pending)
+            written_s = clock()
     if pending:
         await _write(call, pending)
     await call.done_writing()
