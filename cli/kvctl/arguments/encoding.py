@@ -47,7 +47,7 @@ def to_text(data: bytes) -> str:
 def printable(text: str) -> str:
     """Text of anybody for a terminal: lines and tabs stay, whatever else would control it (escape sequences,
     the direction of the text) or cannot be seen is \\xNN."""
-    if text.isprintable():
+    if text.replace("\t", "").replace("\n", "").isprintable():
         return text
     return "".join(char if char in "\n\t\\" else _escaped(char) for char in text)
 

@@ -76,7 +76,8 @@ def list_(
     paged = page_size is not None or page_token is not None
     _check_options(count=count, paged=paged, limit=limit, is_shaped=reverse or keys_only)
     without = ("value",) if keys_only else ()
-    line = partial(_line, settings=settings, keys_only=keys_only)
+    width = shutil.get_terminal_size().columns if sys.stdout.isatty() else 0
+    line = partial(_line, settings=settings, keys_only=keys_only, width=width)
     with connect(settings) as client:
         if count:
             counted = client.kv.count(keys, consistency=consistency, owner=owner)
@@ -123,11 +124,12 @@ def _key_range(settings: Settings, prefix: str | None, start: str | None, end: s
     return KeyRange(*bounds)
 
 
-def _line(kv: KeyValue, settings: Settings, *, keys_only: bool) -> str:
+def _line(kv: KeyValue, settings: Settings, *, keys_only: bool, width: int) -> str:
+    """Returns the line of a key. `width` is that of the terminal, or 0 without one."""
     line = to_cell(kv.key, hexadecimal=settings.hex)
     if not keys_only:
         line += f"\t{to_cell(kv.value, hexadecimal=settings.hex)}"
-    return _cut(line.expandtabs(), shutil.get_terminal_size().columns) if sys.stdout.isatty() else line
+    return _cut(line.expandtabs(), width) if width else line
 
 
 def _cut(line: str, width: int) -> str:
