@@ -394,9 +394,7 @@ REOPENING_MUTANTS = {
 """By the story of `test_cell_erasures` that shows each."""
 
 STEPPED_ERASURE_MUTANTS = (
-    _mutant(
-        "a user is readable until the last step", _edit(erasing, "hides", "prefix is _NO_USER", "True")
-    ),
+    _mutant("a user is readable until the last step", _edit(erasing, "hides", "prefix is _NO_USER", "True")),
     _mutant(
         "a shard moves during an erasure",
         _edit(erasing, "is_in_shards", "return any(", "return False and any("),
