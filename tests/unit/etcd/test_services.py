@@ -10,6 +10,7 @@ from typing import Any
 import grpc
 import pytest
 
+from kvraft.api.limits import CLIENT_MESSAGE_BYTES_MAX
 from kvraft.client import Client
 from kvraft.client.errors import (
     DeadlineExceeded,
@@ -61,6 +62,29 @@ def test_a_lease_is_granted_renewed_shown_and_ended(tell: Tell) -> None:
             assert await refusal(lease.LeaseRevoke(rpc_pb2.LeaseRevokeRequest(ID=nothing))) == gone
             assert (await lease.LeaseTimeToLive(rpc_pb2.LeaseTimeToLiveRequest(ID=nothing))).TTL == -1
         assert await refusal(etcd.kv.Put(Put(key=b"a", lease=-5))) == gone
+
+    tell(story)
+
+
+def test_concurrent_keep_alive_streams_each_get_their_own_lease(tell: Tell) -> None:
+    async def story(etcd: Etcd) -> None:
+        async def renew(lease_id: int) -> list[tuple[int, int]]:
+            responses = etcd.lease.LeaseKeepAlive(iter([rpc_pb2.LeaseKeepAliveRequest(ID=lease_id)]))
+            return [(each.ID, each.TTL) async for each in responses]
+
+        lease_ids = range(1, 21)
+        for each in lease_ids:
+            await etcd.lease.LeaseGrant(rpc_pb2.LeaseGrantRequest(ID=each, TTL=100 + each))
+        renewed = await asyncio.gather(*map(renew, lease_ids))
+        assert renewed == [[(each, 100 + each)] for each in lease_ids]
+
+    tell(story)
+
+
+def test_a_request_above_the_limit_of_the_transport_is_refused(tell: Tell) -> None:
+    async def story(etcd: Etcd) -> None:
+        code, _ = await refusal(etcd.kv.Put(Put(key=b"a", value=bytes(CLIENT_MESSAGE_BYTES_MAX))))
+        assert code == "RESOURCE_EXHAUSTED"
 
     tell(story)
 

@@ -69,6 +69,11 @@ def test_vote_persisted_after_an_abandoned_election_is_ignored() -> None:
     assert cluster[1].disk.hard_state == hard_state(2, None)
 
 
+def test_only_a_single_voter_campaigns_without_a_timeout() -> None:
+    assert Cluster(1)[1].raft.deadline_ms == 0
+    assert Cluster(2)[1].raft.deadline_ms > 0
+
+
 def test_single_voter_waits_for_its_vote_however_long_it_takes() -> None:
     cluster = Cluster(1, writes_at_once=False)
     cluster.time_out(1)

@@ -348,6 +348,31 @@ def test_a_receiver_whose_own_session_may_have_ended_hands_out_nothing_more(
     with_client(scenario)
 
 
+@pytest.mark.parametrize("ending", ["expiry", "close"])
+def test_a_blocking_receiver_drops_its_waiting_messages_when_it_ends(
+    monkeypatch: pytest.MonkeyPatch, ending: str
+) -> None:
+    now_s = [1_000.0]
+    monkeypatch.setattr(leases, "elapsed_s", lambda: now_s[0])
+
+    def receive(endpoints: Any) -> None:
+        with SyncClient(endpoints) as client:
+            messages = iter(client.messages.receive("bob", "phone", ttl_s=60))
+            assert next(messages).text == "1"
+            if ending == "expiry":
+                now_s[0] += 60
+            else:
+                client.close()
+            with pytest.raises(Unavailable if ending == "expiry" else ClientClosed):
+                next(messages)
+
+    async def scenario(served: OneNode, client: Client) -> None:
+        await send(client, "1", "2", "3")
+        await asyncio.to_thread(receive, served.endpoints)
+
+    with_client(scenario)
+
+
 def test_leader_change_causes_no_duplicates_and_acknowledgements_work() -> None:
     async def scenario(served: OneNode, client: Client) -> None:
         await send(client, "1", "2", "3")
