@@ -76,8 +76,7 @@ def list_(
     paged = page_size is not None or page_token is not None
     _check_options(count=count, paged=paged, limit=limit, is_shaped=reverse or keys_only)
     without = ("value",) if keys_only else ()
-    width = shutil.get_terminal_size().columns if sys.stdout.isatty() else 0
-    line = partial(_line, settings=settings, keys_only=keys_only, width=width)
+    line = partial(_line, settings=settings, keys_only=keys_only, width=_terminal_width())
     with connect(settings) as client:
         if count:
             counted = client.kv.count(keys, consistency=consistency, owner=owner)
@@ -122,6 +121,10 @@ def _key_range(settings: Settings, prefix: str | None, start: str | None, end: s
         return KeyRange.prefix(from_typed(prefix, hexadecimal=settings.hex))
     bounds = (from_typed(text or "", hexadecimal=settings.hex) for text in (start, end))
     return KeyRange(*bounds)
+
+
+def _terminal_width() -> int:
+    return shutil.get_terminal_size().columns if sys.stdout.isatty() else 0
 
 
 def _line(kv: KeyValue, settings: Settings, *, keys_only: bool, width: int) -> str:

@@ -35,8 +35,8 @@ class SyncIterator(Generic[ItemT]):
         pages: AsyncGenerator[tuple[ItemT, ...], None],
         is_current: Callable[[], bool] = lambda: True,
     ) -> None:
-        """If `is_current` returns False, the rest of a page is dropped."""
         self._is_current = is_current
+        """If it returns False, the rest of a page is dropped."""
         self._thread = thread
         self._pages = pages
         self._ready: deque[ItemT] = deque()

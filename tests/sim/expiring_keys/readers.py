@@ -74,7 +74,8 @@ class Reader:
                 response = await servicer.Get(kv_pb2.GetRequest(key=start), None)
                 found = [response.kv] if response.HasField("kv") else []
             else:
-                response = await servicer.Range(kv_pb2.RangeRequest(range={"start": start, "end": end}), None)
+                encoded = await servicer.Range(kv_pb2.RangeRequest(range={"start": start, "end": end}), None)
+                response = kv_pb2.RangeResponse.FromString(encoded)
                 found = response.kvs
         except RequestError:
             return
