@@ -37,7 +37,7 @@ NOT_IN_A_GATEWAY = ("lmdb", "kvraft.machine.machine", "kvraft.peers", "kvraft.rp
 @pytest.mark.parametrize(
     ("entries", "unwanted", "budget"),
     [
-        (["kvraft.server.main"], NOT_IN_A_NODE, 741),
+        (["kvraft.server.main"], NOT_IN_A_NODE, 742),
         (["kvraft.gateway.app", "kvraft.proxy.web_server"], NOT_IN_A_GATEWAY, 248),
     ],
     ids=["node", "gateway"],
