@@ -16,10 +16,10 @@ from kvraft.storage.interfaces import LayeredReader, StateReader
 
 PAGE_BYTES_MAX = 1 << 20
 """A page ends when its keys and values reach this size, so its last value may exceed it."""
-SLICE_ROWS_MAX = 500
+SLICE_ROWS_MAX = 100
 SLICE_BYTES_MAX = 256 << 10
 """The slice that a long read takes between yields to the event loop, and a page of StreamRange. A concurrent
-write waits for several slices."""
+write waits for several slices, so larger ones raise its latency."""
 _TOMBSTONE_BYTES = 2 << 10
 """The share of a slice that a deleted row takes."""
 _QUERY = struct.Struct(">HH??")

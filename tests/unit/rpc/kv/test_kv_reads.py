@@ -346,6 +346,11 @@ def test_a_stream_stops_at_its_limit(service: Service, limit: int) -> None:
     assert keys_of(stream(service, limit=limit)) == keys[:limit]
 
 
+def test_a_page_of_a_stream_ends_at_100_keys(service: Service) -> None:
+    put_rows(service.node, 250)
+    assert [len(answer.kvs) for answer in stream(service)] == [100, 100, 50]
+
+
 def test_a_page_of_a_stream_ends_at_256_kib(service: Service) -> None:
     put_rows(service.node, 10, value=b"v" * (64 << 10))
     assert [len(answer.kvs) for answer in stream(service)] == [4, 4, 2]
