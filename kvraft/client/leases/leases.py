@@ -236,6 +236,7 @@ class HeldLease:
         self._loop: asyncio.AbstractEventLoop | None = None
         """In which it is held, from the moment at which it is entered."""
         self.ttl_s = ttl_s
+        """Time to live (TTL) after each renewal, in seconds."""
         self.lost: asyncio.Event = Lost(self)
         """Set when the lease may have expired or been revoked."""
 

@@ -52,15 +52,11 @@ Event = message_pb2.ReceiveEvent
 Command = message_pb2.ReceiveCommand
 
 
-@checked
-class ReceivedMessage:
-    """A delivered message. It stays in the queue until it is acknowledged."""
+class Delivered:
+    """The content of a received message, for both clients."""
 
-    __slots__ = ("_reception", "delivery")
-
-    def __init__(self, reception: Reception, delivery: Delivery) -> None:
-        self._reception = reception
-        self.delivery = delivery
+    __slots__ = ("delivery",)
+    delivery: Delivery
 
     @property
     def message(self) -> Message:
@@ -85,6 +81,17 @@ class ReceivedMessage:
     def edit_time(self) -> datetime | None:
         """When the message was last edited; None if it never was."""
         return self.delivery.message.edit_time
+
+
+@checked
+class ReceivedMessage(Delivered):
+    """A delivered message. It stays in the queue until it is acknowledged."""
+
+    __slots__ = ("_reception",)
+
+    def __init__(self, reception: Reception, delivery: Delivery) -> None:
+        self._reception = reception
+        self.delivery = delivery
 
     async def ack(self) -> None:
         """Acknowledges the message and waits until its removal from the queue is committed.

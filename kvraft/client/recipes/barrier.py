@@ -22,6 +22,7 @@ class Barrier:
         self._releases = releases
         self._key = named_key("barrier", name)
         self.name = name
+        """The name of the barrier."""
 
     async def hold(self, *, lease_id: int = 0) -> bool:
         """Closes the barrier, or returns False if it is already closed. The barrier reopens if this call is

@@ -67,6 +67,7 @@ class Election:
         self._leases = leases
         self._range = queue_range("election", name)
         self.name = name
+        """The name of the election."""
 
     async def campaign(self, value: bytes, *, ttl_s: float = 10.0) -> Leadership:
         """Waits until this candidate is elected, in FIFO order, and publishes `value` to observers. Raises

@@ -36,6 +36,7 @@ class Lock(Held):
         super().__init__(Place(kv, leases, kind="lock", name=name, value=b"", ttl_s=ttl_s))
         self._wait_s = wait_s
         self.name = name
+        """The name of the lock."""
 
     async def __aenter__(self) -> Self:
         if not await self._place.take(self._wait_s):

@@ -63,7 +63,8 @@ class SyncJob:
 
 
 class SyncWorker(Closing):
-    """The blocking version of `Worker`. Any thread can stop it with `close`."""
+    """The blocking version of `Worker`: `for job in client.messages.work("reports", "worker")`. Any thread
+    can stop it with `close`."""
 
     __slots__ = ("_leasing", "_thread", "_worker")
 

@@ -245,6 +245,7 @@ class Gateway:
         self._releases = releases
         self._lease = lease
         self.address = address
+        """The address of the gateway."""
         self._probe = SessionProbe(sessions.get) if outlast_cell0 else None
         if self._probe is not None:
             lease._confirm = self._probe.finds_open
