@@ -54,9 +54,6 @@ class Settings:
         return TlsFiles(**files) if any(files.values()) else None
 
 
-pass_settings = click.make_pass_decorator(Settings, ensure=True)
-
-
 def _remember(context: click.Context, parameter: click.Parameter, value: Any) -> None:
     # Also without a value: the root's context then holds the settings that its commands share.
     settings = context.ensure_object(Settings)
@@ -158,10 +155,12 @@ def _option(
 
 
 class Command(click.Command):
-    """A command that takes the global options as well."""
+    """A command that takes the global options as well. Its function receives them as its first argument."""
 
     def __init__(self, *args: Any, **attributes: Any) -> None:
         super().__init__(*args, **attributes)
+        assert self.callback is not None
+        self.callback = click.make_pass_decorator(Settings, ensure=True)(self.callback)
         self.params.extend(global_options(of_command=True))
         for parameter in self.params:
             if parameter.type is click.STRING:

@@ -12,7 +12,7 @@ from kvctl.failure import unavailable_error
 from kvctl.groups import CommandGroup
 from kvctl.printing.objects import fields_of
 from kvctl.printing.output import print_note, show
-from kvctl.settings import Command, Settings, pass_settings
+from kvctl.settings import Command, Settings
 from kvctl.sharding.cells import alarms_of_cells, cells_of, known_map
 from kvctl.sharding.unlisted import with_all_members
 
@@ -36,7 +36,6 @@ def _line(each: Alarm) -> str:
 
 
 @alarm.command("list", cls=Command)
-@pass_settings
 def list_(settings: Settings) -> None:
     """List active alarms, oldest first.
 

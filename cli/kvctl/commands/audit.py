@@ -15,7 +15,7 @@ from kvctl.groups import CommandGroup
 from kvctl.input_output import INPUT, OUTPUT
 from kvctl.printing.output import Columns, show, show_each
 from kvctl.process.files import STDOUT, open_input
-from kvctl.settings import Command, Settings, pass_settings
+from kvctl.settings import Command, Settings
 from kvctl.sharding.cells import cell_option, each_cell, fail_if_incomplete
 from kvraft.api.audit_chains import chain_of
 
@@ -66,7 +66,6 @@ def audit() -> None:
     help="Maximum number of entries to show.",
 )
 @cell_option
-@pass_settings
 def list_(settings: Settings, *, user_id: str | None, limit: int, cell_id: int | None) -> None:
     """List audit entries, newest first.
 
@@ -111,7 +110,6 @@ def list_(settings: Settings, *, user_id: str | None, limit: int, cell_id: int |
 )
 @click.option("-f", "--file", type=OUTPUT, help="Write to this file, which is replaced only on success.")
 @cell_option
-@pass_settings
 def export(settings: Settings, *, since: int, file: Path | None, cell_id: int | None) -> None:
     """Print audit entries as JSON Lines, oldest first.
 
@@ -141,7 +139,6 @@ def export(settings: Settings, *, since: int, file: Path | None, cell_id: int | 
 @audit.command(cls=Command)
 @click.argument("file", required=False, type=INPUT)
 @cell_option
-@pass_settings
 def verify(settings: Settings, *, file: Path | None, cell_id: int | None) -> None:
     """Verify the hash chain of the audit log.
 

@@ -10,7 +10,7 @@ from kvctl.arguments.grants import GRANT
 from kvctl.cluster.connection import connect
 from kvctl.groups import CommandGroup
 from kvctl.printing.output import show
-from kvctl.settings import Command, Settings, pass_settings
+from kvctl.settings import Command, Settings
 
 if TYPE_CHECKING:
     from kvraft.client import Grant
@@ -30,7 +30,6 @@ def auth() -> None:
 
 
 @auth.command(cls=Command)
-@pass_settings
 def whoami(settings: Settings) -> None:
     """Show your principal, roles and permissions.
 
@@ -48,7 +47,6 @@ def whoami(settings: Settings) -> None:
 
 @auth.command("can-i", cls=Command)
 @click.argument("grant", type=GRANT)
-@pass_settings
 def can_i(settings: Settings, *, grant: Grant) -> None:
     """Check whether you have a permission.
 
@@ -65,7 +63,6 @@ def can_i(settings: Settings, *, grant: Grant) -> None:
 
 
 @auth.command(cls=Command)
-@pass_settings
 def enable(settings: Settings) -> None:
     """Enable authentication and RBAC.
 
@@ -80,7 +77,6 @@ def enable(settings: Settings) -> None:
 
 
 @auth.command(cls=Command)
-@pass_settings
 def disable(settings: Settings) -> None:
     """Disable authentication and RBAC.
 

@@ -21,7 +21,7 @@ from kvctl.printing.output import Columns, show, show_each, warn
 from kvctl.printing.progress import bar, position_in, size_of
 from kvctl.process import signals
 from kvctl.process.files import STDIN, STDOUT, open_input, open_output
-from kvctl.settings import Command, Settings, pass_settings
+from kvctl.settings import Command, Settings
 from kvctl.sharding.cells import known_map
 from kvctl.sharding.shard_plan import ids_text
 from kvraft.api import text_files
@@ -81,7 +81,6 @@ def backup() -> None:
     is_flag=True,
     help="If a cell is unavailable, back up the others and exit with code 10.",
 )
-@pass_settings
 def create(
     settings: Settings, *, file: BackupOutput, encryption_key: Path | None, allow_partial: bool
 ) -> None:
@@ -196,7 +195,6 @@ class _Tee(io.RawIOBase):
 @click.argument("location")
 @_S3_ENDPOINT
 @_S3_REGION
-@pass_settings
 def list_(settings: Settings, *, location: str, s3_endpoint: str | None, s3_region: str | None) -> None:
     """List scheduled backups and restorable periods.
 
@@ -234,7 +232,6 @@ def list_(settings: Settings, *, location: str, s3_endpoint: str | None, s3_regi
 )
 @_S3_ENDPOINT
 @_S3_REGION
-@pass_settings
 def verify(
     settings: Settings,
     *,
@@ -308,7 +305,6 @@ def _verify_archives(
 @backup.command("show", cls=Command)
 @_FILE
 @_KEY
-@pass_settings
 def show_(settings: Settings, *, file: Path, encryption_key: Path | None) -> None:
     """Show a backup's cluster, revision and creation time.
 

@@ -21,7 +21,7 @@ from kvctl.cluster.connection import connect_async
 from kvctl.commands.bench_msg import msg
 from kvctl.groups import CommandGroup
 from kvctl.process.signals import run as run_async
-from kvctl.settings import Command, Settings, pass_settings
+from kvctl.settings import Command, Settings
 from kvraft.api.limits import KEY_BYTES_MAX, VALUE_BYTES_MAX
 from kvraft.config.values import size
 
@@ -100,7 +100,6 @@ def bench() -> None:
 
 @bench.command(cls=Command)
 @_options
-@pass_settings
 def put(settings: Settings, /, **options: Any) -> None:
     """Benchmark writes.
 
@@ -114,7 +113,6 @@ def put(settings: Settings, /, **options: Any) -> None:
 
 @bench.command(cls=Command)
 @_options
-@pass_settings
 def get(settings: Settings, /, **options: Any) -> None:
     """Benchmark linearizable reads.
 
@@ -128,7 +126,6 @@ def get(settings: Settings, /, **options: Any) -> None:
 
 @bench.command(cls=Command)
 @_options
-@pass_settings
 def txn(settings: Settings, /, **options: Any) -> None:
     """Benchmark transactions.
 
@@ -142,7 +139,6 @@ def txn(settings: Settings, /, **options: Any) -> None:
 
 @bench.command(cls=Command)
 @_options
-@pass_settings
 def watch(settings: Settings, /, **options: Any) -> None:
     """Benchmark the latency from a put to its watch events.
 

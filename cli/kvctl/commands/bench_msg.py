@@ -11,7 +11,7 @@ import click
 from kvctl.benchmark.load import Run, call_all, load_options, measure
 from kvctl.cluster.connection import connect_async
 from kvctl.process.signals import run as run_async
-from kvctl.settings import Command, Settings, pass_settings
+from kvctl.settings import Command, Settings
 from kvraft.api.limits import PAYLOAD_BYTES_MAX
 from kvraft.config.values import size
 
@@ -32,7 +32,6 @@ DEVICE = "bench"
     show_default=True,
     help="Message payload size.",
 )
-@pass_settings
 def msg(
     settings: Settings, *, callers: int, count: int | None, seconds: float | None, size_bytes: int
 ) -> None:

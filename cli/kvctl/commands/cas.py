@@ -14,7 +14,7 @@ from kvctl.cluster.connection import connect
 from kvctl.failure import exit_false
 from kvctl.input_output import value_file_option, value_of
 from kvctl.printing.output import show
-from kvctl.settings import Command, Settings, pass_settings
+from kvctl.settings import Command, Settings
 
 if TYPE_CHECKING:
     from kvraft.client import KeyValue, SyncClient
@@ -38,7 +38,6 @@ if TYPE_CHECKING:
     "--keep-expiry", "--keep-lease", is_flag=True, help="Keep the key's deadline or lease, if it has one."
 )
 @owner_option
-@pass_settings
 def cas(
     settings: Settings,
     *,

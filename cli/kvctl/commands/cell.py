@@ -15,7 +15,7 @@ from kvctl.groups import CommandGroup
 from kvctl.input_output import OUTPUT
 from kvctl.printing.output import Columns, print_note, show, show_each, warn
 from kvctl.process.files import STDOUT
-from kvctl.settings import Command, Settings, pass_settings
+from kvctl.settings import Command, Settings
 from kvctl.sharding import cell_rejoin, shard_plan
 from kvctl.sharding.cells import CELL_ID, connect_cell, find_cell, sharded_map
 from kvctl.sharding.moving import Mover, move_shards_option, safety_options
@@ -58,7 +58,6 @@ cell.add_command(label_cell)
 @cell.command(cls=Command)
 @click.argument("cell_id", metavar="CELL", type=click.IntRange(1, CELL_ID_MAX))
 @click.argument("peers", metavar="PEER_ADDRESS...", nargs=-1, required=True)
-@pass_settings
 def add(settings: Settings, *, cell_id: int, peers: tuple[str, ...]) -> None:
     """Add a running, empty cell to the cluster.
 
@@ -81,7 +80,6 @@ def add(settings: Settings, *, cell_id: int, peers: tuple[str, ...]) -> None:
 
 
 @cell.command("list", cls=Command)
-@pass_settings
 def list_(settings: Settings) -> None:
     """List the cells and their status.
 
@@ -118,7 +116,6 @@ def _fault(status: CellStatus) -> str:
     help="Accept the loss of shards that the cell owns but has no data of.",
 )
 @click.option("--no-wait", is_flag=True, help="Only start the rejoin.")
-@pass_settings
 def rejoin(
     settings: Settings, *, cells: str, peers: tuple[str, ...], allow_empty_shards: bool, no_wait: bool
 ) -> None:
@@ -170,7 +167,6 @@ def rejoin(
 @click.option("--undo", is_flag=True, help="Let the cell receive shards again. Moves nothing.")
 @move_shards_option
 @safety_options
-@pass_settings
 def drain(settings: Settings, /, *, cell_id: int, undo: bool, move_shards: int, **safety: Any) -> None:
     """Move all shards off a cell.
 
@@ -204,7 +200,6 @@ def drain(settings: Settings, /, *, cell_id: int, undo: bool, move_shards: int, 
 @click.option(
     "--discard-audit-log", is_flag=True, help="Remove the cell even if that loses records of erasures."
 )
-@pass_settings
 def remove(settings: Settings, *, cell_id: int, audit_file: Path | None, discard_audit_log: bool) -> None:
     """Remove a drained cell permanently.
 

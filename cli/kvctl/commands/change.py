@@ -13,7 +13,7 @@ from kvctl.cluster.connection import connect
 from kvctl.groups import CommandGroup
 from kvctl.printing import messages
 from kvctl.printing.output import Columns, show, show_each, warn
-from kvctl.settings import Command, Settings, pass_settings
+from kvctl.settings import Command, Settings
 from kvraft.api.limits import CHANGE_AGE_MS_MAX, CHANGE_EVENTS_MAX, CHANGE_LEASE_S_MAX
 from kvraft.api.shards import SHARDS
 from kvraft.config.values import seconds
@@ -71,7 +71,6 @@ def change() -> None:
     metavar="SIZE",
     help="Size of the backlog in each cell above which events are dropped (default: 1GiB).",
 )
-@pass_settings
 def subscribe(
     settings: Settings,
     *,
@@ -106,7 +105,6 @@ def subscribe(
 
 @change.command(cls=Command)
 @click.argument("name")
-@pass_settings
 def unsubscribe(settings: Settings, *, name: str) -> None:
     """Delete a subscription and its unacknowledged events.
 
@@ -119,7 +117,6 @@ def unsubscribe(settings: Settings, *, name: str) -> None:
 
 
 @change.command("list", cls=Command)
-@pass_settings
 def list_(settings: Settings) -> None:
     """List the subscriptions and their backlogs.
 
@@ -138,7 +135,6 @@ def list_(settings: Settings) -> None:
 @change.command(cls=Command)
 @click.argument("name")
 @lease_options("event", "events", count_max=CHANGE_EVENTS_MAX, lease_s_max=CHANGE_LEASE_S_MAX)
-@pass_settings
 def lease(settings: Settings, *, name: str, max_events: int, lease_s: float, wait_s: float) -> None:
     """Lease and print the oldest events of a subscription.
 
@@ -182,7 +178,6 @@ def _describe(event: ChangeEvent, *, hexadecimal: bool) -> str:
     type=seconds(at_most=CHANGE_LEASE_S_MAX),
     help="Return the batch to the feed after this delay, instead of removing it.",
 )
-@pass_settings
 def ack(
     settings: Settings, *, name: str, partition: int, lease_revision: int, retry_delay_s: float | None
 ) -> None:

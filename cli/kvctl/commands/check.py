@@ -12,7 +12,7 @@ from kvctl.failure import Failure, refuse
 from kvctl.printing.objects import fields_of
 from kvctl.printing.output import print_line, show
 from kvctl.printing.progress import bar
-from kvctl.settings import Command, Settings, pass_settings
+from kvctl.settings import Command, Settings
 from kvctl.sharding.cells import cell_option, each_cell
 
 if TYPE_CHECKING:
@@ -29,7 +29,6 @@ if TYPE_CHECKING:
     help="Stop after N findings.",
 )
 @cell_option
-@pass_settings
 def check(settings: Settings, *, max_findings: int, cell_id: int | None) -> None:
     """Check the integrity of user data.
 

@@ -12,7 +12,7 @@ from kvctl.cluster.endpoints import authorized, fencing_alarm, of_member
 from kvctl.failure import refuse
 from kvctl.printing.output import show
 from kvctl.printing.progress import bar
-from kvctl.settings import Command, Settings, pass_settings
+from kvctl.settings import Command, Settings
 
 _LOOK_S = 0.2
 _QUEUED = "unless it restarts or must be reseeded, the node will still compact its state"
@@ -20,7 +20,6 @@ _QUEUED = "unless it restarts or must be reseeded, the node will still compact i
 
 @click.command(cls=Command)
 @click.argument("member_id", metavar="ID", type=POSITIVE)
-@pass_settings
 def compact(settings: Settings, *, member_id: int) -> None:
     """Shrink a node's state file to reclaim disk space.
 

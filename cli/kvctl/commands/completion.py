@@ -6,13 +6,12 @@ import click
 from click.shell_completion import get_completion_class
 
 from kvctl.printing.output import print_line
-from kvctl.settings import Command
+from kvctl.settings import Command, Settings
 
 
 @click.command(cls=Command)
 @click.argument("shell", type=click.Choice(["bash", "zsh", "fish"]))
-@click.pass_context
-def completion(context: click.Context, shell: str) -> None:
+def completion(_settings: Settings, *, shell: str) -> None:
     """Print a shell completion script.
 
     \b
@@ -22,4 +21,6 @@ def completion(context: click.Context, shell: str) -> None:
     """
     script = get_completion_class(shell)
     assert script is not None, "click knows the three shells"
-    print_line(script(context.find_root().command, {}, "kvctl", "_KVCTL_COMPLETE").source())
+    print_line(
+        script(click.get_current_context().find_root().command, {}, "kvctl", "_KVCTL_COMPLETE").source()
+    )

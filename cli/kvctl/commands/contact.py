@@ -17,7 +17,7 @@ from kvctl.cluster.connection import connect
 from kvctl.groups import CommandGroup
 from kvctl.input_output import INPUT, typed_value
 from kvctl.printing.output import Columns, Table, show, show_each
-from kvctl.settings import Command, Settings, pass_settings
+from kvctl.settings import Command, Settings
 
 if TYPE_CHECKING:
     from kvraft.client import BlockedUser, Consistency, Contact
@@ -84,7 +84,6 @@ def contact() -> None:
     metavar="ETAG",
     help="Update only if the contact has this etag (0: the contact must not exist).",
 )
-@pass_settings
 def set_(
     settings: Settings,
     *,
@@ -127,7 +126,6 @@ def set_(
 @click.argument("user_id", metavar="USER")
 @click.argument("file", type=INPUT)
 @click.option("--remove-missing", is_flag=True, help="Delete the contacts that FILE does not name.")
-@pass_settings
 def upload(settings: Settings, *, user_id: str, file: Path, remove_missing: bool) -> None:
     """Make a user's contacts match an address book.
 
@@ -150,7 +148,6 @@ def upload(settings: Settings, *, user_id: str, file: Path, remove_missing: bool
 
 @contact.command("find-users", cls=Command)
 @click.argument("user_ids", metavar="ID...", nargs=-1, required=True)
-@pass_settings
 def find_users(settings: Settings, *, user_ids: tuple[str, ...]) -> None:
     """Print which of up to 1,000 IDs belong to users.
 
@@ -166,7 +163,6 @@ def find_users(settings: Settings, *, user_ids: tuple[str, ...]) -> None:
 @click.argument("user_id", metavar="USER")
 @click.argument("contact_id", metavar="CONTACT")
 @consistency_option
-@pass_settings
 def get(settings: Settings, *, user_id: str, contact_id: str, consistency: Consistency) -> None:
     """Show a contact.
 
@@ -183,7 +179,6 @@ def get(settings: Settings, *, user_id: str, contact_id: str, consistency: Consi
 @contact.command("list", cls=Command)
 @click.argument("user_id", metavar="USER")
 @consistency_option
-@pass_settings
 def list_(settings: Settings, *, user_id: str, consistency: Consistency) -> None:
     """List a user's contacts, ordered by ID.
 
@@ -199,7 +194,6 @@ def list_(settings: Settings, *, user_id: str, consistency: Consistency) -> None
 @click.argument("user_id", metavar="USER")
 @click.argument("contact_id", metavar="CONTACT")
 @click.option("--etag", default="", metavar="ETAG", help="Delete only if the contact has this etag.")
-@pass_settings
 def rm(settings: Settings, *, user_id: str, contact_id: str, etag: str) -> None:
     """Delete a contact, if it exists.
 
@@ -221,7 +215,6 @@ def rm(settings: Settings, *, user_id: str, contact_id: str, etag: str) -> None:
     help="Revision printed by the previous sync (default: full sync).",
 )
 @consistency_option
-@pass_settings
 def sync(settings: Settings, *, user_id: str, since: int, consistency: Consistency) -> None:
     """Show contact changes since a revision.
 
@@ -242,7 +235,6 @@ def sync(settings: Settings, *, user_id: str, since: int, consistency: Consisten
 @click.argument("user_id", metavar="USER")
 @click.argument("blocked_id", metavar="OTHER")
 @click.option("--groups", is_flag=True, help="Also block the sender's messages in shared groups.")
-@pass_settings
 def block(settings: Settings, *, user_id: str, blocked_id: str, groups: bool) -> None:
     """Block messages from another user.
 
@@ -262,7 +254,6 @@ def block(settings: Settings, *, user_id: str, blocked_id: str, groups: bool) ->
 @contact.command(cls=Command)
 @click.argument("user_id", metavar="USER")
 @click.argument("blocked_id", metavar="OTHER")
-@pass_settings
 def unblock(settings: Settings, *, user_id: str, blocked_id: str) -> None:
     """Unblock a user, if blocked.
 
@@ -277,7 +268,6 @@ def unblock(settings: Settings, *, user_id: str, blocked_id: str) -> None:
 @contact.command(cls=Command)
 @click.argument("user_id", metavar="USER")
 @consistency_option
-@pass_settings
 def blocked(settings: Settings, *, user_id: str, consistency: Consistency) -> None:
     """List the users that a user has blocked, ordered by ID.
 

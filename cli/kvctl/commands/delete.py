@@ -15,7 +15,7 @@ from kvctl.exit_codes import ExitCode
 from kvctl.failure import Failure, confirm, exit_false
 from kvctl.printing.output import show
 from kvctl.printing.progress import bar
-from kvctl.settings import Command, Settings, pass_settings
+from kvctl.settings import Command, Settings
 
 if TYPE_CHECKING:
     from kvraft.client import KeyRange, SyncClient
@@ -45,7 +45,6 @@ _PREFIX_IS_KEY = "\0"
 )
 @click.option("--yes", is_flag=True, help="Delete a range without asking for confirmation.")
 @owner_option
-@pass_settings
 def delete(
     settings: Settings,
     *,

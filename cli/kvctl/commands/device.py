@@ -15,7 +15,7 @@ from kvctl.arguments.options import device_arguments
 from kvctl.cluster.connection import connect
 from kvctl.groups import CommandGroup
 from kvctl.printing.output import Columns, Table, show, warn
-from kvctl.settings import Command, Settings, pass_settings
+from kvctl.settings import Command, Settings
 
 if TYPE_CHECKING:
     from kvraft.client import Consistency, Device, DevicePrekeys, DirectoryEntry, PrekeyCount
@@ -40,7 +40,6 @@ def device() -> None:
 @device.command(cls=Command)
 @device_arguments
 @click.option("--label", default="", metavar="TEXT", help="Display name of the device.")
-@pass_settings
 def add(settings: Settings, *, user_id: str, device_id: str, label: str) -> None:
     """Register a device or change its label.
 
@@ -57,7 +56,6 @@ def add(settings: Settings, *, user_id: str, device_id: str, label: str) -> None
 @device.command("list", cls=Command)
 @click.argument("user_id", metavar="USER")
 @consistency_option
-@pass_settings
 def list_(settings: Settings, *, user_id: str, consistency: Consistency) -> None:
     """List a user's devices in registration order.
 
@@ -85,7 +83,6 @@ def list_(settings: Settings, *, user_id: str, consistency: Consistency) -> None
 @device.command(cls=Command)
 @click.argument("user_id", metavar="USER")
 @consistency_option
-@pass_settings
 def prekeys(settings: Settings, *, user_id: str, consistency: Consistency) -> None:
     """Show the remaining prekeys of a user's devices.
 
@@ -109,7 +106,6 @@ def prekeys(settings: Settings, *, user_id: str, consistency: Consistency) -> No
 
 @device.command(cls=Command)
 @conversation_arguments
-@pass_settings
 def directory(settings: Settings, *, conversation: dict[str, str]) -> None:
     """Show the identity keys in a conversation.
 
@@ -131,7 +127,6 @@ def directory(settings: Settings, *, conversation: dict[str, str]) -> None:
 
 @device.command(cls=Command)
 @device_arguments
-@pass_settings
 def rm(settings: Settings, *, user_id: str, device_id: str) -> None:
     """Remove a device, its session and its queued messages.
 

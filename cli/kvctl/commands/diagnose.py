@@ -20,7 +20,7 @@ from kvctl.printing.objects import to_object
 from kvctl.printing.output import print_note, show
 from kvctl.printing.progress import bar
 from kvctl.process.files import STDOUT, open_output
-from kvctl.settings import Command, Settings, pass_settings
+from kvctl.settings import Command, Settings
 from kvctl.sharding.unlisted import statuses_at, unlisted
 from kvraft.config.values import ADDRESS
 from kvraft.version import __version__
@@ -41,7 +41,6 @@ APART_S = 1.0
     help="A node's ops_address, from which to collect metrics and, if the node is on this host, "
     "stacks, tasks and a profile. Repeat for each node.",
 )
-@pass_settings
 def diagnose(settings: Settings, *, file: Path, ops_addresses: tuple[str, ...]) -> None:
     """Write a support bundle to FILE (.tar.gz).
 

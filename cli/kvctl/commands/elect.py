@@ -11,7 +11,7 @@ from kvctl.cluster.connection import checked, connect_async
 from kvctl.input_output import typed_value
 from kvctl.printing.output import show
 from kvctl.process.signals import run as run_async
-from kvctl.settings import Command, Settings, pass_settings
+from kvctl.settings import Command, Settings
 
 
 @click.command(cls=Command)
@@ -19,7 +19,6 @@ from kvctl.settings import Command, Settings, pass_settings
 @click.argument("value", type=BYTES, required=False)
 @held_ttl_option(help="Lease TTL: how long leadership persists if kvctl crashes.")
 @click.option("--listen", is_flag=True, help="Print the current leader and each change, without campaigning.")
-@pass_settings
 def elect(settings: Settings, *, name: str, value: str | None, ttl_s: float, listen: bool) -> None:
     """Campaign in a leader election, or observe one.
 

@@ -19,7 +19,7 @@ from kvctl.input_output import OUTPUT
 from kvctl.printing.output import print_note, warn
 from kvctl.printing.progress import bar
 from kvctl.process.files import STDOUT, open_output
-from kvctl.settings import Command, Settings, pass_settings
+from kvctl.settings import Command, Settings
 from kvraft.api.limits import OWNED_KEY_BYTES_MAX
 
 if TYPE_CHECKING:
@@ -41,7 +41,6 @@ TOLD_KEYS = 1_000
 )
 @consistency_option
 @owner_option
-@pass_settings
 def export(
     settings: Settings, *, prefix: str, file: Path | None, consistency: Consistency, owner: str | None
 ) -> None:

@@ -17,7 +17,7 @@ from kvctl.failure import exit_false
 from kvctl.input_output import OUTPUT
 from kvctl.printing.output import Columns, Table, print_line, print_note, print_value, show
 from kvctl.process.files import open_output
-from kvctl.settings import Command, Settings, pass_settings
+from kvctl.settings import Command, Settings
 
 if TYPE_CHECKING:
     from kvraft.client import Consistency, KeyValue
@@ -49,7 +49,6 @@ _EXPIRY: Columns[tuple[KeyValue, int]] = {"EXPIRES": lambda row: row[0].expire_t
 @click.option("--raw", is_flag=True, help="Write the exact bytes to stdout, without a newline.")
 @consistency_option
 @owner_option
-@pass_settings
 def get(
     settings: Settings,
     *,

@@ -15,7 +15,7 @@ from kvctl.cluster.connection import connect
 from kvctl.groups import CommandGroup
 from kvctl.input_output import typed_value
 from kvctl.printing.output import Columns, Table, show, show_each
-from kvctl.settings import Command, Settings, pass_settings
+from kvctl.settings import Command, Settings
 from kvraft.api.units import duration_text
 
 if TYPE_CHECKING:
@@ -89,7 +89,6 @@ def group() -> None:
 @_ADMINS_ONLY
 @_DISAPPEAR
 @retention_options
-@pass_settings
 def create(
     settings: Settings,
     *,
@@ -142,7 +141,6 @@ def create(
 @_DISAPPEAR
 @retention_options
 @_ACTOR
-@pass_settings
 def set_(
     settings: Settings,
     *,
@@ -193,7 +191,6 @@ def set_(
 @group.command("show", cls=Command)
 @click.argument("group_id", metavar="GROUP")
 @consistency_option
-@pass_settings
 def show_(settings: Settings, *, group_id: str, consistency: Consistency) -> None:
     """Show a group and its members, ordered by ID.
 
@@ -244,7 +241,6 @@ def show_(settings: Settings, *, group_id: str, consistency: Consistency) -> Non
 @click.argument("group_id", metavar="GROUP")
 @click.argument("user_ids", metavar="USER...", nargs=-1, required=True)
 @_ACTOR
-@pass_settings
 def add(settings: Settings, *, group_id: str, user_ids: tuple[str, ...], actor_id: str) -> None:
     """Add members to a group atomically.
 
@@ -263,7 +259,6 @@ def add(settings: Settings, *, group_id: str, user_ids: tuple[str, ...], actor_i
 @click.argument("group_id", metavar="GROUP")
 @click.argument("user_ids", metavar="USER...", nargs=-1, required=True)
 @_ACTOR
-@pass_settings
 def rm(settings: Settings, *, group_id: str, user_ids: tuple[str, ...], actor_id: str) -> None:
     """Remove members from a group atomically.
 
@@ -284,7 +279,6 @@ def rm(settings: Settings, *, group_id: str, user_ids: tuple[str, ...], actor_id
 @click.argument("user_id", metavar="USER")
 @click.argument("role", type=click.Choice(["member", "admin", "owner"]))
 @_ACTOR
-@pass_settings
 def role(settings: Settings, *, group_id: str, user_id: str, role: str, actor_id: str) -> None:
     """Change a member's role.
 
@@ -303,7 +297,6 @@ def role(settings: Settings, *, group_id: str, user_id: str, role: str, actor_id
 @group.command("list", cls=Command)
 @click.argument("user_id", metavar="USER")
 @consistency_option
-@pass_settings
 def list_(settings: Settings, *, user_id: str, consistency: Consistency) -> None:
     """List a user's groups, ordered by ID.
 
@@ -319,7 +312,6 @@ def list_(settings: Settings, *, user_id: str, consistency: Consistency) -> None
 @click.argument("group_id", metavar="GROUP")
 @click.option("--etag", default="", metavar="ETAG", help="Delete only if the group has this etag.")
 @_ACTOR
-@pass_settings
 def delete(settings: Settings, *, group_id: str, etag: str, actor_id: str) -> None:
     """Delete a group, if it exists.
 

@@ -13,7 +13,7 @@ from kvctl.cluster.endpoints import Health, answering, authorized, healths
 from kvctl.exit_codes import ExitCode
 from kvctl.failure import Failure, unavailable_error
 from kvctl.printing.output import show
-from kvctl.settings import Command, Settings, pass_settings
+from kvctl.settings import Command, Settings
 from kvctl.sharding.cells import (
     alarms_of_cells,
     cell_option,
@@ -50,7 +50,6 @@ class _Report(NamedTuple):
     help="Wait up to --timeout until the cluster is available and every endpoint responds, or else fail.",
 )
 @cell_option
-@pass_settings
 def health(settings: Settings, *, cluster: bool, wait: bool, cell_id: int | None) -> None:
     """Check cluster availability and the health of each node.
 

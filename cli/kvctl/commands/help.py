@@ -5,12 +5,12 @@ from __future__ import annotations
 import click
 
 from kvctl.printing.output import print_line
-from kvctl.settings import Command
+from kvctl.settings import Command, Settings
 from kvraft.version import __version__
 
 
 @click.command(cls=Command)
-def version() -> None:
+def version(_settings: Settings) -> None:
     """Print the version of kvctl.
 
     \b
@@ -21,14 +21,13 @@ def version() -> None:
 
 @click.command("help", cls=Command)
 @click.argument("words", metavar="[COMMAND]...", nargs=-1)
-@click.pass_context
-def help_(context: click.Context, words: tuple[str, ...]) -> None:
+def help_(_settings: Settings, *, words: tuple[str, ...]) -> None:
     """Show the help for a command.
 
     \b
     kvctl help msg send
     """
-    shown = context.find_root()
+    shown = click.get_current_context().find_root()
     for word in words:
         if not isinstance(shown.command, click.Group):
             raise click.UsageError(f"'{shown.command_path}' has no subcommands")

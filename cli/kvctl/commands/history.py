@@ -18,7 +18,7 @@ from kvctl.cluster.connection import connect
 from kvctl.groups import CommandGroup
 from kvctl.printing.messages import content, with_sender
 from kvctl.printing.output import Columns, Table, print_note, show, show_each
-from kvctl.settings import Command, Settings, pass_settings
+from kvctl.settings import Command, Settings
 
 if TYPE_CHECKING:
     from kvraft.client import (
@@ -65,7 +65,6 @@ def history() -> None:
 @history.command("list", cls=Command)
 @click.argument("user_id", metavar="USER")
 @consistency_option
-@pass_settings
 def list_(settings: Settings, *, user_id: str, consistency: Consistency) -> None:
     """List a user's conversations, newest first.
 
@@ -104,7 +103,6 @@ def list_(settings: Settings, *, user_id: str, consistency: Consistency) -> None
     help="Maximum number of messages to print.",
 )
 @consistency_option
-@pass_settings
 def show_(
     settings: Settings,
     *,
@@ -140,7 +138,6 @@ def show_(
 @history.command(cls=Command)
 @conversation_arguments
 @consistency_option
-@pass_settings
 def status(settings: Settings, *, conversation: dict[str, Any], consistency: Consistency) -> None:
     """Show a conversation's unread count and markers.
 
@@ -168,7 +165,6 @@ def status(settings: Settings, *, conversation: dict[str, Any], consistency: Con
 @history.command(cls=Command)
 @click.argument("user_id", metavar="USER")
 @click.option("--cursor", default="", metavar="CURSOR", help="The cursor that the previous call printed.")
-@pass_settings
 def sync(settings: Settings, *, user_id: str, cursor: str) -> None:
     """List the conversations changed since a cursor.
 
@@ -201,7 +197,6 @@ def sync(settings: Settings, *, user_id: str, cursor: str) -> None:
 @through_option(help="Mark the messages up to and including this revision (default: all).")
 @device_option
 @click.option("--no-receipt", is_flag=True, help="Send no read receipt to other users.")
-@pass_settings
 def mark_read(
     settings: Settings,
     *,
@@ -236,7 +231,6 @@ def mark_read(
 @conversation_arguments
 @through_option(help="Remove the messages up to and including this revision (default: all).")
 @device_option
-@pass_settings
 def clear(
     settings: Settings, *, conversation: dict[str, Any], through_revision: int | None, device_id: str
 ) -> None:

@@ -26,7 +26,7 @@ from kvctl.import_export.sources.file import open_file
 from kvctl.import_export.sources.source import Item, Options, Source
 from kvctl.printing.output import print_note, show, warn
 from kvctl.printing.progress import bar
-from kvctl.settings import Command, Settings, pass_settings
+from kvctl.settings import Command, Settings
 from kvraft.api.limits import KEY_TTL_MS_MAX
 from kvraft.tls.files import TlsError, TlsFiles, WatchedFiles
 
@@ -90,7 +90,6 @@ class _Batch:
 @click.option("--source-ca-file", type=FILE_THAT_EXISTS, help="CA of the etcd or Redis server.")
 @click.option("--source-cert-file", type=FILE_THAT_EXISTS, help="Client certificate for the source.")
 @click.option("--source-key-file", type=FILE_THAT_EXISTS, help="Private key for --source-cert-file.")
-@pass_settings
 def import_(
     settings: Settings,
     /,

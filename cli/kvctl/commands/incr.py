@@ -9,7 +9,7 @@ from kvctl.arguments.options import key_ttl_option, owner_option
 from kvctl.arguments.parameters import BYTES
 from kvctl.cluster.connection import connect
 from kvctl.printing.output import show
-from kvctl.settings import Command, Settings, pass_settings
+from kvctl.settings import Command, Settings
 
 
 @click.command(cls=Command)
@@ -24,7 +24,6 @@ from kvctl.settings import Command, Settings, pass_settings
 )
 @key_ttl_option(help="If this creates the counter, delete it after this time, such as 1m.")
 @owner_option
-@pass_settings
 def incr(settings: Settings, *, key: str, delta: int, ttl_s: float | None, owner: str | None) -> None:
     """Add to a counter, and print the sum.
 

@@ -16,7 +16,7 @@ from kvctl.groups import CommandGroup
 from kvctl.input_output import INPUT
 from kvctl.printing.output import Columns, show, show_each, warn
 from kvctl.process.files import read_input_text
-from kvctl.settings import Command, Settings, pass_settings
+from kvctl.settings import Command, Settings
 from kvraft.api import removed, text_files
 from kvraft.api.subjects import user_id_of
 
@@ -62,7 +62,6 @@ def issuer() -> None:
 
 
 @issuer.command("list", cls=Command)
-@pass_settings
 def list_(settings: Settings) -> None:
     """List issuers and their key IDs.
 
@@ -121,7 +120,6 @@ def list_(settings: Settings) -> None:
 @click.option("--no-required-claims", is_flag=True, help="Remove the issuer's required claims.")
 @operations_option("100")
 @ignored_flag(*removed.KVCTL["issuer set"])
-@pass_settings
 def set_(
     settings: Settings,
     /,
@@ -190,7 +188,6 @@ def _wait_for_keys(client: SyncClient, name: str) -> None:
 @issuer.command("user-id", cls=Command)
 @click.argument("name")
 @click.argument("subject")
-@pass_settings
 def user_id(settings: Settings, *, name: str, subject: str) -> None:
     """Print the user ID that a subject of this issuer has.
 
@@ -210,7 +207,6 @@ def user_id(settings: Settings, *, name: str, subject: str) -> None:
 
 @issuer.command(cls=Command)
 @click.argument("name")
-@pass_settings
 def rm(settings: Settings, *, name: str) -> None:
     """Remove an issuer and reject the tokens it signed.
 

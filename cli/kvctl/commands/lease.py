@@ -13,7 +13,7 @@ from kvctl.arguments.parameters import POSITIVE, TTL
 from kvctl.cluster.connection import connect
 from kvctl.groups import CommandGroup
 from kvctl.printing.output import Columns, show, show_each
-from kvctl.settings import Command, Settings, pass_settings
+from kvctl.settings import Command, Settings
 
 if TYPE_CHECKING:
     from kvraft.client import Consistency, Lease
@@ -48,7 +48,6 @@ def lease() -> None:
     metavar="ID",
     help="ID for the new lease (default: assigned automatically).",
 )
-@pass_settings
 def grant(settings: Settings, *, ttl_s: float, lease_id: int | None) -> None:
     """Grant a lease with a TTL, such as 30 or 5m, and print its ID.
 
@@ -65,7 +64,6 @@ def grant(settings: Settings, *, ttl_s: float, lease_id: int | None) -> None:
 @lease.command("keep-alive", cls=Command)
 @click.argument("lease_id", metavar="ID", type=POSITIVE)
 @click.option("--once", is_flag=True, help="Renew the lease once and exit.")
-@pass_settings
 def keep_alive(settings: Settings, *, lease_id: int, once: bool) -> None:
     """Renew a lease until Ctrl-C.
 
@@ -86,7 +84,6 @@ def keep_alive(settings: Settings, *, lease_id: int, once: bool) -> None:
 
 @lease.command(cls=Command)
 @click.argument("lease_id", metavar="ID", type=POSITIVE)
-@pass_settings
 def revoke(settings: Settings, *, lease_id: int) -> None:
     """Revoke a lease and delete its keys.
 
@@ -102,7 +99,6 @@ def revoke(settings: Settings, *, lease_id: int) -> None:
 @click.argument("lease_id", metavar="ID", type=POSITIVE)
 @click.option("--keys", is_flag=True, help="Also print the attached keys, one per line.")
 @consistency_option
-@pass_settings
 def ttl(settings: Settings, *, lease_id: int, keys: bool, consistency: Consistency) -> None:
     """Show the remaining TTL of a lease.
 
@@ -125,7 +121,6 @@ def ttl(settings: Settings, *, lease_id: int, keys: bool, consistency: Consisten
 
 @lease.command("list", cls=Command)
 @consistency_option
-@pass_settings
 def list_(settings: Settings, *, consistency: Consistency) -> None:
     """List all leases, ordered by ID.
 

@@ -15,7 +15,7 @@ from kvctl.arguments.options import owner_option
 from kvctl.arguments.parameters import BYTES, POSITIVE
 from kvctl.cluster.connection import connect
 from kvctl.printing.output import show, show_each
-from kvctl.settings import Command, Settings, pass_settings
+from kvctl.settings import Command, Settings
 
 if TYPE_CHECKING:
     from kvraft.client import Consistency, KeyRange, KeyValue
@@ -42,7 +42,6 @@ if TYPE_CHECKING:
 @click.option("--page-token", metavar="TOKEN", help="Continue from the token printed with the previous page.")
 @consistency_option
 @owner_option
-@pass_settings
 def list_(
     settings: Settings,
     *,

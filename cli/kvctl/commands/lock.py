@@ -13,7 +13,7 @@ from kvctl.cluster.connection import checked, connect_async
 from kvctl.exit_codes import ExitCode
 from kvctl.failure import Failure, exit_at_once, unavailable_error
 from kvctl.process import children, signals
-from kvctl.settings import Command, Settings, pass_settings
+from kvctl.settings import Command, Settings
 
 if TYPE_CHECKING:
     from kvraft.client import Lock
@@ -63,7 +63,6 @@ class _NameAndCommand(Command):
 )
 @click.argument("name")
 @click.argument("command", nargs=-1, required=True, type=click.UNPROCESSED)
-@pass_settings
 def lock(
     settings: Settings,
     *,

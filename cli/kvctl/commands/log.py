@@ -17,7 +17,7 @@ from kvctl.groups import CommandGroup
 from kvctl.printing.output import print_line, show, warn
 from kvctl.printing.progress import bar
 from kvctl.process.signals import run as run_async
-from kvctl.settings import Command, Settings, pass_settings
+from kvctl.settings import Command, Settings
 from kvctl.sharding.cells import endpoints_of
 from kvraft.api import text_files
 
@@ -38,7 +38,6 @@ def log() -> None:
 
 
 @log.command(cls=Command)
-@pass_settings
 def verify(settings: Settings) -> None:
     """Compare the logs and states of the nodes.
 

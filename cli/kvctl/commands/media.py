@@ -18,7 +18,7 @@ from kvctl.input_output import INPUT, OUTPUT
 from kvctl.printing.output import Columns, show, show_each
 from kvctl.printing.progress import transfer_bar
 from kvctl.process.files import STDIN, STDOUT, name_of
-from kvctl.settings import Command, Settings, pass_settings
+from kvctl.settings import Command, Settings
 from kvraft.config.values import seconds, size
 
 if TYPE_CHECKING:
@@ -80,7 +80,6 @@ def media() -> None:
     type=seconds(at_least=1),
     help="Delete the file after this time (default: the node's media lifetime).",
 )
-@pass_settings
 def upload(settings: Settings, /, *, user_id: str, file: Path, **options: Any) -> None:
     """Store a file for a user and print its URI.
 
@@ -120,7 +119,6 @@ def upload_file(client: SyncClient, user_id: str, file: Path, **options: Any) ->
     "--length", type=size(1, UINT64_MAX), help="Maximum number of bytes to read (default: to the end)."
 )
 @consistency_option
-@pass_settings
 def download(
     settings: Settings, /, *, uri: str, file: Path | None, length: int | None, **options: Any
 ) -> None:
@@ -150,7 +148,6 @@ def download(
 @click.argument("uri")
 @_VIEWER
 @consistency_option
-@pass_settings
 def info(settings: Settings, *, uri: str, viewer_id: str, consistency: Consistency) -> None:
     """Show a file's metadata.
 
@@ -180,7 +177,6 @@ def info(settings: Settings, *, uri: str, viewer_id: str, consistency: Consisten
 @click.argument("user_id", metavar="USER")
 @click.option("--usage", is_flag=True, help="Print only the user's usage and quota.")
 @consistency_option
-@pass_settings
 def list_(settings: Settings, *, user_id: str, usage: bool, consistency: Consistency) -> None:
     """List a user's files, ordered by ID.
 
@@ -210,7 +206,6 @@ def list_(settings: Settings, *, user_id: str, usage: bool, consistency: Consist
     is_flag=True,
     help="For the URI of a forwarded message, delete the file, not only the access that the message gave.",
 )
-@pass_settings
 def delete(settings: Settings, *, uri: str, whole_file: bool) -> None:
     """Delete a file for all readers, if it exists.
 
@@ -230,7 +225,6 @@ def delete(settings: Settings, *, uri: str, whole_file: bool) -> None:
     is_flag=True,
     help="Also delete stored files that this cluster has no record of. Raise --timeout for a large store.",
 )
-@pass_settings
 def adopt(settings: Settings, *, delete_unknown: bool) -> None:
     """Make this cluster the owner of the media store.
 

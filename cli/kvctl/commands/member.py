@@ -13,7 +13,7 @@ from kvctl.cluster.endpoints import answering
 from kvctl.cluster.member_names import MEMBER, describe, find_member
 from kvctl.groups import CommandGroup
 from kvctl.printing.output import Columns, Table, show, show_each
-from kvctl.settings import Command, Settings, pass_settings
+from kvctl.settings import Command, Settings
 from kvctl.sharding.unlisted import statuses_at, warn_of_missing
 
 if TYPE_CHECKING:
@@ -79,7 +79,6 @@ _label_option = click.option(
 
 
 @member.command("list", cls=Command)
-@pass_settings
 def list_(settings: Settings) -> None:
     """List the cluster members.
 
@@ -125,7 +124,6 @@ def _most_current(statuses: list[Status]) -> Status:
 @click.option(
     "--standby", is_flag=True, help="Add a non-voting replica, which votes only after 'kvctl member promote'."
 )
-@pass_settings
 def add(
     settings: Settings, *, client_address: str, peer_address: str, labels: dict[str, str], standby: bool
 ) -> None:
@@ -156,7 +154,6 @@ def add(
     "--peer-address", default="", metavar="HOST:PORT", help="New address at which peers reach the node."
 )
 @_label_option
-@pass_settings
 def update(
     settings: Settings, *, given: int | str, client_address: str, peer_address: str, labels: dict[str, str]
 ) -> None:
@@ -180,7 +177,6 @@ def update(
 
 @member.command(cls=Command)
 @_member_argument
-@pass_settings
 def promote(settings: Settings, *, given: int | str) -> None:
     """Promote a standby that has caught up to a voter.
 
@@ -195,7 +191,6 @@ def promote(settings: Settings, *, given: int | str) -> None:
 
 @member.command(cls=Command)
 @_member_argument
-@pass_settings
 def reseed(settings: Settings, *, given: int | str) -> None:
     """Let a node with lost or corrupt data rejoin.
 
@@ -213,7 +208,6 @@ def reseed(settings: Settings, *, given: int | str) -> None:
 
 @member.command(cls=Command)
 @_member_argument
-@pass_settings
 def remove(settings: Settings, *, given: int | str) -> None:
     """Remove a member permanently.
 
@@ -238,7 +232,6 @@ def remove(settings: Settings, *, given: int | str) -> None:
 
 @member.command(cls=Command)
 @click.argument("given", metavar="[MEMBER]", type=MEMBER, required=False)
-@pass_settings
 def lead(settings: Settings, *, given: int | str | None) -> None:
     """Transfer leadership to another member.
 

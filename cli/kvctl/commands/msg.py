@@ -24,7 +24,7 @@ from kvctl.failure import refuse
 from kvctl.groups import CommandGroup
 from kvctl.printing.messages import show_delivery
 from kvctl.printing.output import Columns, print_note, show, show_each
-from kvctl.settings import Command, Settings, pass_settings
+from kvctl.settings import Command, Settings
 from kvctl.sharding.cells import fail_if_incomplete, reachable_pages
 from kvraft.api import removed
 
@@ -101,7 +101,6 @@ msg.add_command(receive)
     metavar="NUMBER",
     help="Print only messages after this sequence number.",
 )
-@pass_settings
 def pull(
     settings: Settings, *, user_id: str, device_id: str, max_messages: int, wait_s: float, after_seq: int
 ) -> None:
@@ -139,7 +138,6 @@ def pull(
     help="Acknowledge all messages up to and including this sequence number.",
 )
 @_EPOCH
-@pass_settings
 def ack(
     settings: Settings,
     *,
@@ -176,7 +174,6 @@ def ack(
 )
 @ignored_flag(*removed.KVCTL["msg nack"])
 @_EPOCH
-@pass_settings
 def nack(
     settings: Settings,
     *,
@@ -205,7 +202,6 @@ def nack(
 @msg.command(cls=Command)
 @device_arguments
 @consistency_option
-@pass_settings
 def queue(settings: Settings, *, user_id: str, device_id: str, consistency: Consistency) -> None:
     """Show the counters of a device's queue.
 
@@ -225,7 +221,6 @@ def queue(settings: Settings, *, user_id: str, device_id: str, consistency: Cons
 @click.argument("user_id", metavar="[USER]", default="")
 @click.option("--nonempty", is_flag=True, help="List only queues that are not empty.")
 @consistency_option
-@pass_settings
 def queues(settings: Settings, *, user_id: str, nonempty: bool, consistency: Consistency) -> None:
     """List the queues of one user or of all users.
 
@@ -241,7 +236,6 @@ def queues(settings: Settings, *, user_id: str, nonempty: bool, consistency: Con
 
 @msg.command(cls=Command)
 @device_arguments
-@pass_settings
 def purge(settings: Settings, *, user_id: str, device_id: str) -> None:
     """Delete all queued and scheduled messages of a device.
 

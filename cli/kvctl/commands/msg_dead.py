@@ -13,7 +13,7 @@ from kvctl.cluster.connection import connect
 from kvctl.groups import CommandGroup
 from kvctl.printing.messages import content
 from kvctl.printing.output import Columns, show, show_each
-from kvctl.settings import Command, Settings, pass_settings
+from kvctl.settings import Command, Settings
 
 if TYPE_CHECKING:
     from kvraft.client import Consistency, DeadLetter
@@ -34,7 +34,6 @@ def dead() -> None:
 @dead.command("list", cls=Command)
 @device_arguments
 @consistency_option
-@pass_settings
 def list_(settings: Settings, *, user_id: str, device_id: str, consistency: Consistency) -> None:
     """List a device's dead letters, oldest first.
 
@@ -56,7 +55,6 @@ def list_(settings: Settings, *, user_id: str, device_id: str, consistency: Cons
 @dead.command(cls=Command)
 @device_arguments
 @click.argument("seqs", metavar="[NUMBER]...", nargs=-1, type=POSITIVE)
-@pass_settings
 def redrive(settings: Settings, *, user_id: str, device_id: str, seqs: tuple[int, ...]) -> None:
     """Move dead letters back to the end of the queue.
 
@@ -74,7 +72,6 @@ def redrive(settings: Settings, *, user_id: str, device_id: str, seqs: tuple[int
 @dead.command(cls=Command)
 @device_arguments
 @click.argument("seqs", metavar="[NUMBER]...", nargs=-1, type=POSITIVE)
-@pass_settings
 def delete(settings: Settings, *, user_id: str, device_id: str, seqs: tuple[int, ...]) -> None:
     """Delete dead letters.
 

@@ -15,7 +15,7 @@ from kvctl.input_output import OUTPUT
 from kvctl.printing.output import print_note
 from kvctl.printing.progress import bar
 from kvctl.process.files import STDOUT, open_output
-from kvctl.settings import Command, Settings, pass_settings
+from kvctl.settings import Command, Settings
 
 if TYPE_CHECKING:
     from kvraft.client import Queue, SyncClient
@@ -33,7 +33,6 @@ _PULLED = 256
     type=OUTPUT,
     help="Output file, compressed if its name ends in .gz (default: stdout).",
 )
-@pass_settings
 def export(settings: Settings, *, user_id: str, device_id: str, file: Path | None) -> None:
     """Export queued messages as JSON Lines.
 

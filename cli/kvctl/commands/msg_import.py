@@ -21,7 +21,7 @@ from kvctl.import_export.message_import import Counts, Importer, MissedQueueErro
 from kvctl.printing.output import print_note, show, warn
 from kvctl.printing.progress import polled_bar, position_in, size_of
 from kvctl.process.signals import run as run_async
-from kvctl.settings import Command, Settings, pass_settings
+from kvctl.settings import Command, Settings
 from kvraft.config.values import seconds
 
 _ONLY_SENDS = ("name", "from_start", "device", "register", "full_queues")
@@ -100,7 +100,6 @@ def _zone(name: str) -> tzinfo:
     show_default=True,
     help="Time to wait for an unavailable cluster before exiting with code 3.",
 )
-@pass_settings
 def import_(
     settings: Settings,
     /,

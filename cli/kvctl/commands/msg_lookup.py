@@ -9,7 +9,7 @@ import click
 from kvctl.cluster.connection import connect
 from kvctl.exit_codes import ExitCode
 from kvctl.printing.output import Columns, Table, show
-from kvctl.settings import Command, Settings, pass_settings
+from kvctl.settings import Command, Settings
 
 if TYPE_CHECKING:
     from kvraft.client import DeviceOutcome
@@ -29,7 +29,6 @@ _DEVICES: Columns[DeviceOutcome] = {
 @click.argument("message_id", metavar="ID")
 @click.option("--in-group", "group", default="", metavar="GROUP", help="The group to which it was sent.")
 @click.option("--note", default="", metavar="TEXT", help="Requester and reason, for the audit log.")
-@pass_settings
 def lookup(
     settings: Settings, *, sender_id: str, user_id: str, message_id: str, group: str, note: str
 ) -> None:

@@ -12,7 +12,7 @@ from kvctl.arguments.options import device_arguments
 from kvctl.cluster.connection import checked, connect
 from kvctl.printing.messages import show_delivery
 from kvctl.process import signals, streams
-from kvctl.settings import Command, Settings, pass_settings
+from kvctl.settings import Command, Settings
 from kvraft.api.limits import MESSAGE_LEASE_MS_DEFAULT, MESSAGE_LEASE_S_MAX, NACK_DELAY_S_MAX
 from kvraft.config.values import seconds
 
@@ -54,7 +54,6 @@ from kvraft.config.values import seconds
     metavar="MESSAGES",
     help="Maximum number of unacknowledged messages in flight. With --exec, it is always 1.",
 )
-@pass_settings
 def receive(
     settings: Settings,
     *,

@@ -17,7 +17,7 @@ from kvctl.commands.media import upload_file
 from kvctl.input_output import INPUT, typed_value
 from kvctl.printing.output import show
 from kvctl.process.files import STDIN, read_input
-from kvctl.settings import Command, Settings, pass_settings
+from kvctl.settings import Command, Settings
 from kvraft.api.limits import PAYLOAD_BYTES_MAX
 from kvraft.config.values import seconds
 
@@ -122,7 +122,6 @@ _REVISION = click.option(
 @click.option("--system", is_flag=True, help="Post it to a group as the application, without being a member.")
 @_DEVICE
 @_DEVICE_PAYLOADS
-@pass_settings
 def send(
     settings: Settings,
     /,
@@ -194,7 +193,6 @@ def send(
 @_REVISION
 @_DEVICE
 @_DEVICE_PAYLOADS
-@pass_settings
 def edit(
     settings: Settings,
     /,
@@ -231,7 +229,6 @@ def edit(
 @actor_option(
     help="Act as this user: the sender, or an admin or owner of the group (default: as the application)."
 )
-@pass_settings
 def delete(settings: Settings, /, *, destination: str, group: bool, **options: Any) -> None:
     """Delete a sent message for everyone.
 

@@ -12,7 +12,7 @@ from kvctl.exit_codes import ExitCode
 from kvctl.failure import Failure, confirm
 from kvctl.groups import CommandGroup
 from kvctl.printing.output import show
-from kvctl.settings import Command, Settings, pass_settings
+from kvctl.settings import Command, Settings
 from kvctl.sharding.cells import each_cell
 from kvraft.api.units import size_text
 
@@ -34,7 +34,6 @@ def policy() -> None:
 
 
 @policy.command("show", cls=Command)
-@pass_settings
 def show_(settings: Settings) -> None:
     """Show the cluster's lifetime policy.
 
@@ -51,7 +50,6 @@ def show_(settings: Settings) -> None:
 @click.option("--no-quotas", is_flag=True, help="Also disable all quotas.")
 @click.option("--dry-run", is_flag=True, help="Only show what would be deleted.")
 @click.option("--yes", is_flag=True, help="Do not ask for confirmation.")
-@pass_settings
 def set_(settings: Settings, *, name: str, no_quotas: bool, dry_run: bool, yes: bool) -> None:
     """Change the cluster's lifetime policy.
 

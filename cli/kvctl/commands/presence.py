@@ -10,7 +10,7 @@ from kvctl.arguments.consistency import consistency_option
 from kvctl.arguments.encoding import to_cell
 from kvctl.cluster.connection import connect
 from kvctl.printing.output import Columns, Table, show
-from kvctl.settings import Command, Settings, pass_settings
+from kvctl.settings import Command, Settings
 
 if TYPE_CHECKING:
     from kvraft.client import Consistency, Presence
@@ -29,7 +29,6 @@ _COLUMNS: Columns[Presence] = {
 )
 @click.option("--watch", is_flag=True, help="Print each user's presence, then each change, until Ctrl-C.")
 @consistency_option
-@pass_settings
 def presence(
     settings: Settings,
     *,

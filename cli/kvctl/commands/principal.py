@@ -10,7 +10,7 @@ from kvctl.arguments.parameters import operations_option
 from kvctl.cluster.connection import connect
 from kvctl.groups import CommandGroup
 from kvctl.printing.output import Columns, show, show_each
-from kvctl.settings import Command, Settings, pass_settings
+from kvctl.settings import Command, Settings
 
 if TYPE_CHECKING:
     from kvraft.client import Principal
@@ -36,7 +36,6 @@ def principal() -> None:
 
 
 @principal.command("list", cls=Command)
-@pass_settings
 def list_(settings: Settings) -> None:
     """List principals and their roles.
 
@@ -52,7 +51,6 @@ def list_(settings: Settings) -> None:
 @click.argument("roles", metavar="[ROLE]...", nargs=-1)
 @click.option("--no-roles", is_flag=True, help="Remove all of the principal's roles.")
 @operations_option("0")
-@pass_settings
 def set_(
     settings: Settings,
     *,
@@ -84,7 +82,6 @@ def set_(
 
 @principal.command(cls=Command)
 @click.argument("name")
-@pass_settings
 def rm(settings: Settings, *, name: str) -> None:
     """Delete a principal and its tokens.
 

@@ -15,7 +15,7 @@ from kvctl.arguments.units import time_text
 from kvctl.cluster.connection import connect
 from kvctl.groups import CommandGroup
 from kvctl.printing.output import Columns, print_note, show, show_each
-from kvctl.settings import Command, Settings, pass_settings
+from kvctl.settings import Command, Settings
 from kvraft.api.limits import PUSH_ENTRIES_MAX, PUSH_LEASE_S_MAX
 from kvraft.config.values import seconds
 
@@ -73,7 +73,6 @@ def push() -> None:
 @click.option(
     "--kind", type=_KIND, default="alert", show_default=True, help="Purpose of the token: alerts or calls."
 )
-@pass_settings
 def set_(settings: Settings, *, user_id: str, device_id: str, token: str, provider: str, kind: str) -> None:
     """Set or replace a device's push token.
 
@@ -94,7 +93,6 @@ def set_(settings: Settings, *, user_id: str, device_id: str, token: str, provid
 @click.argument("user_id", metavar="USER")
 @click.argument("device_id", metavar="[DEVICE]", default="")
 @consistency_option
-@pass_settings
 def list_(settings: Settings, *, user_id: str, device_id: str, consistency: Consistency) -> None:
     """List the push tokens of a user's devices.
 
@@ -117,7 +115,6 @@ def list_(settings: Settings, *, user_id: str, device_id: str, consistency: Cons
 @push.command(cls=Command)
 @device_arguments
 @click.option("--kind", type=_KIND, help="Delete only this token (default: both).")
-@pass_settings
 def rm(settings: Settings, *, user_id: str, device_id: str, kind: str | None) -> None:
     """Delete a device's push tokens and feed entry.
 
@@ -133,7 +130,6 @@ def rm(settings: Settings, *, user_id: str, device_id: str, kind: str | None) ->
 
 @push.command(cls=Command)
 @lease_options("entry", "entries", count_max=PUSH_ENTRIES_MAX, lease_s_max=PUSH_LEASE_S_MAX)
-@pass_settings
 def lease(settings: Settings, *, max_entries: int, lease_s: float, wait_s: float) -> None:
     """Lease and print the oldest entries of the feed.
 
@@ -167,7 +163,6 @@ def lease(settings: Settings, *, max_entries: int, lease_s: float, wait_s: float
 @click.option(
     "--kind", type=_KIND, help="With --outcome token-invalid: the token that was rejected (default: alert)."
 )
-@pass_settings
 def ack(
     settings: Settings,
     *,

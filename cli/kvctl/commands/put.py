@@ -12,7 +12,7 @@ from kvctl.arguments.parameters import BYTES
 from kvctl.cluster.connection import connect
 from kvctl.input_output import value_file_option, value_of
 from kvctl.printing.output import show
-from kvctl.settings import Command, Settings, pass_settings
+from kvctl.settings import Command, Settings
 
 
 @click.command(cls=Command)
@@ -26,7 +26,6 @@ from kvctl.settings import Command, Settings, pass_settings
 @key_ttl_option(help="Delete the key after this time, such as 30m.")
 @click.option("--keep-expiry", is_flag=True, help="Keep the key's deadline or lease. The key must exist.")
 @owner_option
-@pass_settings
 def put(
     settings: Settings,
     *,

@@ -16,7 +16,7 @@ from kvctl.exit_codes import ExitCode
 from kvctl.failure import Failure, confirm
 from kvctl.groups import CommandGroup
 from kvctl.printing.output import Columns, Table, show
-from kvctl.settings import Command, Settings, pass_settings
+from kvctl.settings import Command, Settings
 from kvraft.api.limits import (
     ABSENT_AFTER_MS_MAX,
     BACKLOG_JOBS_DEFAULT,
@@ -52,7 +52,6 @@ def quota() -> None:
 
 
 @quota.command("show", cls=Command)
-@pass_settings
 def show_(settings: Settings) -> None:
     """Show the cluster's quotas and their defaults.
 
@@ -134,7 +133,6 @@ def _size(_context: click.Context, _option: click.Parameter, size: int | None) -
     help="Set the omitted quotas, but not the policies, to their defaults.",
 )
 @click.option("--yes", is_flag=True, help="Make a change that can delete data without confirmation.")
-@pass_settings
 def set_(
     settings: Settings,
     /,

@@ -10,7 +10,7 @@ from kvctl.arguments.grants import GRANT
 from kvctl.cluster.connection import connect
 from kvctl.groups import CommandGroup
 from kvctl.printing.output import Columns, show, show_each
-from kvctl.settings import Command, Settings, pass_settings
+from kvctl.settings import Command, Settings
 
 if TYPE_CHECKING:
     from kvraft.client import AuthRole, Grant
@@ -38,7 +38,6 @@ def role() -> None:
 
 
 @role.command("list", cls=Command)
-@pass_settings
 def list_(settings: Settings) -> None:
     """List roles and their grants.
 
@@ -52,7 +51,6 @@ def list_(settings: Settings) -> None:
 @role.command("set", cls=Command)
 @click.argument("name")
 @click.argument("grants", metavar="GRANT...", nargs=-1, required=True, type=GRANT)
-@pass_settings
 def set_(settings: Settings, *, name: str, grants: tuple[Grant, ...]) -> None:
     """Create a role or replace all its grants.
 
@@ -68,7 +66,6 @@ def set_(settings: Settings, *, name: str, grants: tuple[Grant, ...]) -> None:
 
 @role.command(cls=Command)
 @click.argument("name")
-@pass_settings
 def rm(settings: Settings, *, name: str) -> None:
     """Delete a role and revoke the permissions it grants.
 

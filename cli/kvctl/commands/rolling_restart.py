@@ -18,7 +18,7 @@ from kvctl.failure import Failure, unavailable_error
 from kvctl.printing.output import show
 from kvctl.process import children
 from kvctl.process.signals import run as run_async
-from kvctl.settings import Command, Settings, pass_settings
+from kvctl.settings import Command, Settings
 from kvraft.api import upgrades
 from kvraft.config.values import seconds
 
@@ -50,7 +50,6 @@ _BEHIND_MAX = 1_000
     show_default=True,
     help="Maximum time to wait for a node to restart and recover.",
 )
-@pass_settings
 def rolling_restart(
     settings: Settings, *, command: tuple[str, ...], pause_s: float, patience_s: float
 ) -> None:

@@ -14,7 +14,7 @@ from kvctl.exit_codes import ExitCode
 from kvctl.failure import Failure, refuse, unavailable_error
 from kvctl.printing.output import show, warn
 from kvctl.printing.progress import bar
-from kvctl.settings import Command, Settings, pass_settings
+from kvctl.settings import Command, Settings
 from kvctl.sharding.cells import cell_option, cells_of, map_if_available, selected, without_other_cells
 from kvctl.sharding.unlisted import statuses_at, unlisted
 
@@ -25,7 +25,6 @@ if TYPE_CHECKING:
 @click.command(cls=Command)
 @click.argument("member_id", metavar="[ID]", type=POSITIVE, required=False)
 @cell_option
-@pass_settings
 def scrub(settings: Settings, *, member_id: int | None, cell_id: int | None) -> None:
     """Scan the nodes' states for damage.
 

@@ -16,7 +16,7 @@ from kvctl.commands.device import warn_of_unknown_login
 from kvctl.groups import CommandGroup
 from kvctl.input_output import typed_value
 from kvctl.printing.output import Columns, Table, show, show_each
-from kvctl.settings import Command, Settings, pass_settings
+from kvctl.settings import Command, Settings
 from kvctl.sharding.cells import fail_if_incomplete, reachable_pages
 from kvraft.api import removed
 
@@ -70,7 +70,6 @@ def session() -> None:
 @click.option(
     "--fail-if-open", is_flag=True, help="Exit with code 1 instead of replacing an existing session."
 )
-@pass_settings
 def open_(
     settings: Settings,
     *,
@@ -105,7 +104,6 @@ def open_(
 @session.command(cls=Command)
 @device_arguments
 @click.argument("epoch", type=POSITIVE)
-@pass_settings
 def close(settings: Settings, *, user_id: str, device_id: str, epoch: int) -> None:
     """Close the session with the given epoch.
 
@@ -123,7 +121,6 @@ def close(settings: Settings, *, user_id: str, device_id: str, epoch: int) -> No
 @click.argument("user_id", metavar="USER")
 @click.argument("device_id", metavar="[DEVICE]", default="")
 @ignored_flag(*removed.KVCTL["session revoke"])
-@pass_settings
 def revoke(settings: Settings, *, user_id: str, device_id: str) -> None:
     """Log out one or all of a user's devices.
 
@@ -146,7 +143,6 @@ def revoke(settings: Settings, *, user_id: str, device_id: str) -> None:
 @session.command(cls=Command)
 @device_arguments
 @consistency_option
-@pass_settings
 def get(settings: Settings, *, user_id: str, device_id: str, consistency: Consistency) -> None:
     """Show a device's session.
 
@@ -164,7 +160,6 @@ def get(settings: Settings, *, user_id: str, device_id: str, consistency: Consis
 @click.argument("user_id", metavar="[USER]", default="")
 @lease_id_option(help="List the sessions of this lease instead of a user's.")
 @consistency_option
-@pass_settings
 def list_(settings: Settings, *, user_id: str, lease_id: int | None, consistency: Consistency) -> None:
     """List the sessions of a user or a lease.
 
@@ -190,7 +185,6 @@ def list_(settings: Settings, *, user_id: str, lease_id: int | None, consistency
     metavar="REVISION",
     help="Replay events starting at this revision (default: only new events).",
 )
-@pass_settings
 def watch(
     settings: Settings, *, user_ids: tuple[str, ...], lease_id: int | None, from_revision: int | None
 ) -> None:

@@ -17,7 +17,7 @@ from kvctl.cluster.connection import connect, connect_async
 from kvctl.groups import CommandGroup
 from kvctl.printing.output import Columns, show, show_each
 from kvctl.process.signals import run as run_async
-from kvctl.settings import Command, Settings, pass_settings
+from kvctl.settings import Command, Settings
 
 if TYPE_CHECKING:
     from kvraft.client import Consistency, ConversationSettingsItem, SettingsResult
@@ -44,7 +44,6 @@ def user_settings() -> None:
 @user_settings.command("show", cls=Command)
 @click.argument("user_id", metavar="USER")
 @consistency_option
-@pass_settings
 def show_(settings: Settings, *, user_id: str, consistency: Consistency) -> None:
     """Show a user's settings.
 
@@ -67,7 +66,6 @@ def show_(settings: Settings, *, user_id: str, consistency: Consistency) -> None
 )
 @retention_options
 @click.option("--create", is_flag=True, help="Create a missing user without a device, as before an import.")
-@pass_settings
 def set_(
     settings: Settings, *, user_id: str, presence: str | None, retention: RetentionChange | None, create: bool
 ) -> None:
@@ -108,7 +106,6 @@ async def _create_user(settings: Settings, user_id: str) -> None:
 @conversation_arguments
 @end_options
 @device_option
-@pass_settings
 def mute(settings: Settings, *, conversation: dict[str, Any], until: datetime | None, device_id: str) -> None:
     """Mute a conversation for one user.
 
@@ -124,7 +121,6 @@ def mute(settings: Settings, *, conversation: dict[str, Any], until: datetime | 
 @user_settings.command(cls=Command)
 @conversation_arguments
 @device_option
-@pass_settings
 def unmute(settings: Settings, *, conversation: dict[str, Any], device_id: str) -> None:
     """Unmute a conversation for one user.
 
@@ -139,7 +135,6 @@ def unmute(settings: Settings, *, conversation: dict[str, Any], device_id: str) 
 @click.argument("peer", metavar="PEER")
 @click.argument("lifetime_s", metavar="DURATION", type=LIFETIME)
 @device_option
-@pass_settings
 def disappear(settings: Settings, *, user_id: str, peer: str, lifetime_s: float, device_id: str) -> None:
     """Make the messages between two users disappear.
 
@@ -158,7 +153,6 @@ def disappear(settings: Settings, *, user_id: str, peer: str, lifetime_s: float,
 @user_settings.command("list", cls=Command)
 @click.argument("user_id", metavar="USER")
 @consistency_option
-@pass_settings
 def list_(settings: Settings, *, user_id: str, consistency: Consistency) -> None:
     """List a user's muted and disappearing conversations.
 

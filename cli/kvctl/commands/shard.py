@@ -17,7 +17,7 @@ from kvctl.groups import CommandGroup
 from kvctl.input_output import INPUT, OUTPUT
 from kvctl.printing.output import Columns, Table, show, show_each, to_document, warn
 from kvctl.process.files import STDOUT, open_output, read_input_text
-from kvctl.settings import Command, Settings, pass_settings
+from kvctl.settings import Command, Settings
 from kvctl.sharding import regions, shard_plan, shard_usage, weighted_plan
 from kvctl.sharding.cells import CELL_ID, find_cell, known_map, sharded_map
 from kvctl.sharding.moving import Mover, move_shards_option, safety_options
@@ -82,7 +82,6 @@ _file_option = click.option(
     help=f"With --by load: refuse rates that cover less time than this (default: {PERIOD_S}s).",
 )
 @move_shards_option
-@pass_settings
 def plan(
     settings: Settings,
     *,
@@ -184,7 +183,6 @@ def _region_column(shard_map: ShardMap) -> Columns[Cell]:
 @shard.command(cls=Command)
 @click.argument("file", type=INPUT)
 @safety_options
-@pass_settings
 def apply(settings: Settings, /, *, file: Path, **safety: Any) -> None:
     """Run the moves of a plan and wait for them.
 
@@ -221,7 +219,6 @@ def _shards(_: click.Context, __: click.Parameter, text: str) -> range:
 @click.option("--ignore-regions", is_flag=True, help="Move shards even if the cell is not in their region.")
 @move_shards_option
 @safety_options
-@pass_settings
 def move(
     settings: Settings,
     /,
@@ -262,7 +259,6 @@ def move(
 @regions.arguments
 @_file_option
 @move_shards_option
-@pass_settings
 def label(
     settings: Settings, *, shards: range, region: str | None, clear: bool, file: Path | None, move_shards: int
 ) -> None:
@@ -304,7 +300,6 @@ def label(
     metavar="N",
     help="Number of IDs.",
 )
-@pass_settings
 def new_id(settings: Settings, *, region: str, prefix: str, count: int) -> None:
     """Generate user or group IDs that belong in a region.
 
@@ -332,7 +327,6 @@ def new_id(settings: Settings, *, region: str, prefix: str, count: int) -> None:
     show_default=True,
     help="The order of --top.",
 )
-@pass_settings
 def status(settings: Settings, *, top: int | None, by: str) -> None:
     """Show each cell's shards, size and load, and the moves.
 
@@ -409,7 +403,6 @@ def _progress(move: ShardMove, cells: Sequence[CellStatus]) -> tuple[str, int]:
 
 @shard.command(cls=Command)
 @click.argument("number", metavar="SHARD", type=click.IntRange(0, SHARDS - 1))
-@pass_settings
 def abort(settings: Settings, *, number: int) -> None:
     """Cancel the move that includes a shard.
 
@@ -434,7 +427,6 @@ def _move_of(shard_map: ShardMap, number: int) -> ShardMove | None:
 
 @shard.command(cls=Command)
 @click.argument("ids", metavar="ID...", nargs=-1, required=True)
-@pass_settings
 def locate(settings: Settings, *, ids: tuple[str, ...]) -> None:
     """Show the shard and cell of users or groups.
 

@@ -11,7 +11,7 @@ from kvctl.cluster.connection import connect
 from kvctl.cluster.endpoints import answered, answering, authorized, healths, objects_of, unreachable
 from kvctl.failure import unavailable_error
 from kvctl.printing.output import Columns, Table, show
-from kvctl.settings import Command, Settings, pass_settings
+from kvctl.settings import Command, Settings
 from kvctl.sharding.cells import (
     alarms_of_cells,
     cell_option,
@@ -59,7 +59,6 @@ OPTIONAL_COLUMNS = ("COMMIT", "LOG", "FILE", "DIGEST", "REVISION", "TERM", "LEAD
     help="List every member of every cell, also in JSON.",
 )
 @cell_option
-@pass_settings
 def status(settings: Settings, *, check: bool, all_cells: bool, cell_id: int | None) -> None:
     """Show the status, alarms and auth state of each node.
 

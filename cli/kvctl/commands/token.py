@@ -19,7 +19,7 @@ from kvctl.failure import refuse
 from kvctl.groups import CommandGroup
 from kvctl.printing.output import Columns, show, show_each
 from kvctl.process.files import open_output
-from kvctl.settings import Command, Settings, pass_settings
+from kvctl.settings import Command, Settings
 from kvraft.api import text_files
 from kvraft.config.values import duration
 
@@ -61,7 +61,6 @@ def token() -> None:
 
 
 @token.command("list", cls=Command)
-@pass_settings
 def list_(settings: Settings) -> None:
     """List tokens and their expiry times, without secrets.
 
@@ -76,7 +75,6 @@ def list_(settings: Settings) -> None:
 @click.argument("principal")
 @_DAYS
 @click.option("--note", default="", metavar="TEXT", help="Description of the token's purpose.")
-@pass_settings
 def add(settings: Settings, *, principal: str, days: float, note: str) -> None:
     """Create a token and print its secret.
 
@@ -96,7 +94,6 @@ def add(settings: Settings, *, principal: str, days: float, note: str) -> None:
 @token.command(cls=Command)
 @click.argument("file", type=FILE_THAT_EXISTS)
 @_DAYS
-@pass_settings
 def renew(settings: Settings, *, file: Path, days: float) -> None:
     """Replace the token in FILE with a new one.
 
@@ -153,7 +150,6 @@ def _protect_stdout() -> None:
 
 @token.command(cls=Command)
 @click.argument("token_id", metavar="TOKEN")
-@pass_settings
 def rm(settings: Settings, *, token_id: str) -> None:
     """Revoke a token.
 

@@ -14,7 +14,7 @@ import click
 from kvctl.cluster.connection import connect
 from kvctl.cluster.endpoints import answering
 from kvctl.printing.output import Columns, show_each
-from kvctl.settings import Command, Settings, pass_settings
+from kvctl.settings import Command, Settings
 from kvctl.sharding.cells import cells_of, map_if_available
 from kvctl.sharding.unlisted import statuses_at, unlisted, warn_of_missing
 from kvraft.config.values import seconds
@@ -71,7 +71,6 @@ _SHARDED_COLUMNS: Columns[_Doing] = {"CELL": lambda each: each.cell_id, **_COLUM
     help="Refresh interval.",
 )
 @click.option("--once", is_flag=True, help="Measure one interval, print it and exit.")
-@pass_settings
 def top(settings: Settings, *, interval_s: float, once: bool) -> None:
     """Show live throughput and latency for each node.
 

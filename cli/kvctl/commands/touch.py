@@ -11,14 +11,13 @@ from kvctl.arguments.units import time_text
 from kvctl.cluster.connection import connect
 from kvctl.failure import exit_false
 from kvctl.printing.output import show
-from kvctl.settings import Command, Settings, pass_settings
+from kvctl.settings import Command, Settings
 
 
 @click.command(cls=Command)
 @click.argument("key", type=BYTES)
 @key_ttl_option(required=True, help="Delete the key after this time, such as 30m.")
 @owner_option
-@pass_settings
 def touch(settings: Settings, *, key: str, ttl_s: float, owner: str | None) -> None:
     """Give a key a new deadline.
 

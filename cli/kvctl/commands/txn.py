@@ -10,7 +10,7 @@ from kvctl.arguments.options import owner_option
 from kvctl.cluster.connection import connect
 from kvctl.exit_codes import ExitCode
 from kvctl.printing.output import Table, print_note, show
-from kvctl.settings import Command, Settings, pass_settings
+from kvctl.settings import Command, Settings
 from kvraft.api import text_files
 
 
@@ -19,7 +19,6 @@ from kvraft.api import text_files
     "--json", "as_document", is_flag=True, help="Read the transaction as a JSON document instead of text."
 )
 @owner_option
-@pass_settings
 def txn(settings: Settings, *, as_document: bool, owner: str | None) -> None:
     """Run an atomic transaction from stdin.
 

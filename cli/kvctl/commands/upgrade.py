@@ -10,7 +10,7 @@ from kvctl.cluster.connection import connect
 from kvctl.groups import CommandGroup
 from kvctl.printing.objects import fields_of
 from kvctl.printing.output import Columns, Table, show
-from kvctl.settings import Command, Settings, pass_settings
+from kvctl.settings import Command, Settings
 
 if TYPE_CHECKING:
     from kvraft.client import FinalizeUpgradeResult, Member
@@ -48,7 +48,6 @@ def upgrade() -> None:
 
 
 @upgrade.command(cls=Command)
-@pass_settings
 def status(settings: Settings) -> None:
     """Show the nodes' versions, and preview finalization.
 
@@ -80,7 +79,6 @@ def status(settings: Settings) -> None:
 
 @upgrade.command(cls=Command)
 @click.option("--dry-run", is_flag=True, help="Show the resulting feature level without changing it.")
-@pass_settings
 def finalize(settings: Settings, *, dry_run: bool) -> None:
     """Raise the feature level to complete an upgrade.
 

@@ -14,7 +14,7 @@ from kvctl.failure import Failure
 from kvctl.printing.objects import fields_of
 from kvctl.printing.output import Columns, show_each, warn
 from kvctl.printing.progress import bar
-from kvctl.settings import Command, Settings, pass_settings
+from kvctl.settings import Command, Settings
 from kvctl.sharding.cells import cell_option, endpoints_of, fail_if_incomplete, known_map, selected
 from kvraft.api.limits import PAGE_SIZE_MAX
 
@@ -40,7 +40,6 @@ _COLUMNS: Columns[dict[str, Any]] = {
     help="List N users and N groups.",
 )
 @cell_option
-@pass_settings
 def usage(settings: Settings, *, limit: int, cell_id: int | None) -> None:
     """List the users and groups with the most data.
 

@@ -21,7 +21,7 @@ from kvctl.input_output import OUTPUT
 from kvctl.printing.objects import fields_of
 from kvctl.printing.output import Columns, Table, print_note, show, to_document, warn
 from kvctl.process.files import open_output
-from kvctl.settings import Command, Settings, pass_settings
+from kvctl.settings import Command, Settings
 from kvctl.sharding.cell_erasure import CellErasure
 from kvctl.sharding.cells import CELL_ID, known_map, selected
 from kvraft.api.shards import shard_of
@@ -67,7 +67,6 @@ def user() -> None:
 @user.command(cls=Command)
 @click.argument("user_id", metavar="USER")
 @consistency_option
-@pass_settings
 def status(settings: Settings, *, user_id: str, consistency: Consistency) -> None:
     """Show a user's suspension and quota usage.
 
@@ -96,7 +95,6 @@ def _usage_text(used_bytes: int, quota_bytes: int) -> str:
 @click.argument("user_id", metavar="USER")
 @end_options
 @_NOTE
-@pass_settings
 def suspend(settings: Settings, *, user_id: str, until: datetime | None, note: str) -> None:
     """Suspend a user until a time.
 
@@ -117,7 +115,6 @@ def suspend(settings: Settings, *, user_id: str, until: datetime | None, note: s
 @user.command(cls=Command)
 @click.argument("user_id", metavar="USER")
 @_NOTE
-@pass_settings
 def unsuspend(settings: Settings, *, user_id: str, note: str) -> None:
     """End a user's suspension, if they have one.
 
@@ -139,7 +136,6 @@ def unsuspend(settings: Settings, *, user_id: str, note: str) -> None:
     help="Output file, readable only by its owner (default: stdout).",
 )
 @_NOTE
-@pass_settings
 def export(settings: Settings, *, user_id: str, file: Path | None, note: str) -> None:
     """Export all data of a user as JSON Lines.
 
@@ -163,7 +159,6 @@ def export(settings: Settings, *, user_id: str, file: Path | None, note: str) ->
 @_NOW
 @click.option("--yes", is_flag=True, help="Erase the user without asking for confirmation.")
 @_NOTE
-@pass_settings
 def erase(settings: Settings, *, user_id: str, wait: bool, now: bool, yes: bool, note: str) -> None:
     """Erase all data of a user.
 
@@ -237,7 +232,6 @@ def _stayed(client: SyncClient, user_id: str, cell_id: int) -> bool:
     help="The cell that 'kvctl user erase' printed. Required on a sharded cluster.",
 )
 @_NOW
-@pass_settings
 def erasure(settings: Settings, *, erasure_id: int, cell_id: int | None, now: bool) -> None:
     """Show the progress of an erasure on each node.
 

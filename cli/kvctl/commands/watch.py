@@ -16,7 +16,7 @@ from kvctl.exit_codes import ExitCode
 from kvctl.failure import Failure
 from kvctl.printing.output import show
 from kvctl.process import children
-from kvctl.settings import Command, Settings, pass_settings
+from kvctl.settings import Command, Settings
 
 if TYPE_CHECKING:
     from kvraft.client import EventBatch, KeyRange, KeySnapshot, KeyValue
@@ -58,7 +58,6 @@ class _Change(NamedTuple):
     metavar="COMMAND",
     help="Run this command for each change, sequentially, instead of printing the change.",
 )
-@pass_settings
 def watch(
     settings: Settings,
     *,

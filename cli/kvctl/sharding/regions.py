@@ -10,7 +10,7 @@ import click
 from kvctl.arguments.options import combined
 from kvctl.cluster.connection import connect
 from kvctl.printing.output import Columns, Table, show
-from kvctl.settings import Command, Settings, pass_settings
+from kvctl.settings import Command, Settings
 from kvctl.sharding.cells import CELL_ID, find_cell, sharded_map
 from kvctl.sharding.shard_plan import ids_text, outside_region
 from kvraft.api.shard_ranges import span_text
@@ -37,7 +37,6 @@ def chosen(region: str | None, clear: bool) -> str:
 @click.command("label", cls=Command)
 @click.argument("cell_id", metavar="CELL", type=CELL_ID)
 @arguments
-@pass_settings
 def label_cell(settings: Settings, *, cell_id: int, region: str | None, clear: bool) -> None:
     """Set the region of a cell.
 
