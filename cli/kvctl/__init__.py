@@ -5,6 +5,7 @@ the result. The client library, gRPC and rich are imported lazily to keep help a
 
     groups, aliases      lazy command lookup, also by other tools' names
     settings             global options
+    library              the client library, imported on first use
     arguments            arguments and options that commands share
     input_output         arguments that name a file, a standard stream or a value
     cluster, sharding    access to one cell, and operations on all

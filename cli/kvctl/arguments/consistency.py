@@ -4,14 +4,12 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from functools import wraps
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import click
 
+from kvctl import library
 from kvctl.arguments.parameters import REVISION
-
-if TYPE_CHECKING:
-    from kvraft.client import Consistency
 
 
 def consistency_option(command: Callable[..., None]) -> Callable[..., None]:
@@ -39,11 +37,9 @@ def consistency_option(command: Callable[..., None]) -> Callable[..., None]:
     return with_consistency
 
 
-def _consistency(level: str, min_revision: int | None) -> Consistency:
-    from kvraft.client import LINEARIZABLE, STALE, AtLeast
-
+def _consistency(level: str, min_revision: int | None) -> library.Consistency:
     if (level == "at-least") != (min_revision is not None):
         raise click.UsageError("--consistency at-least and --min-revision REVISION must be used together")
     if min_revision is not None:
-        return AtLeast(min_revision)
-    return STALE if level == "stale" else LINEARIZABLE
+        return library.AtLeast(min_revision)
+    return library.STALE if level == "stale" else library.LINEARIZABLE

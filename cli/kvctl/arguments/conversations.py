@@ -5,15 +5,13 @@ from __future__ import annotations
 from collections.abc import Callable
 from datetime import UTC, datetime
 from functools import wraps
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import click
 
+from kvctl import library
 from kvctl.arguments.units import time_text
 from kvraft.api.units import duration_text
-
-if TYPE_CHECKING:
-    from kvraft.client import ConversationSettings
 
 INDEFINITELY = datetime(9999, 12, 31, tzinfo=UTC)
 """The end of a mute that lasts until it is turned off."""
@@ -38,7 +36,7 @@ def conversation_arguments(command: Callable[..., None]) -> Callable[..., None]:
     return with_conversation
 
 
-def settings_text(settings: ConversationSettings) -> str:
+def settings_text(settings: library.ConversationSettings) -> str:
     """Returns the settings that are on, such as "muted; messages disappear after 1d"."""
     parts = []
     if (until := settings.mute_until) is not None:

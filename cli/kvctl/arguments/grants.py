@@ -2,19 +2,13 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
-
+from kvctl import library
 from kvraft.config.values import ExplainedError, Kind
 
-if TYPE_CHECKING:
-    from kvraft.client import Grant
 
-
-def _read_grant(text: str) -> Grant:
-    from kvraft.client import Grant
-
+def _read_grant(text: str) -> library.Grant:
     try:
-        return Grant.parse(text)
+        return library.Grant.parse(text)
     except ValueError as error:
         raise ExplainedError(str(error)) from None
 

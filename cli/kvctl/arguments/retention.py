@@ -5,15 +5,13 @@ from __future__ import annotations
 from collections.abc import Callable
 from dataclasses import dataclass
 from functools import wraps
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import click
 
+from kvctl import library
 from kvraft.api import limits
 from kvraft.config.values import seconds
-
-if TYPE_CHECKING:
-    from kvraft.client import Retention
 
 _DAY_S = 86_400
 
@@ -25,16 +23,14 @@ class RetentionChange:
     max_age_s: float | None
     max_messages: int | None
 
-    def applied_to(self, read_current: Callable[[], Retention]) -> Retention:
+    def applied_to(self, read_current: Callable[[], library.Retention]) -> library.Retention:
         """Returns the new retention. An update replaces both limits, so an omitted one is read first."""
-        from kvraft.client import Retention
-
         max_age_s, max_messages = self.max_age_s, self.max_messages
         if max_age_s is None:
             max_age_s = read_current().max_age_s
         elif max_messages is None:
             max_messages = read_current().max_messages
-        return Retention(max_age_s=max_age_s or None, max_messages=max_messages or None)
+        return library.Retention(max_age_s=max_age_s or None, max_messages=max_messages or None)
 
 
 def retention_options(command: Callable[..., None]) -> Callable[..., None]:
@@ -67,7 +63,7 @@ def retention_options(command: Callable[..., None]) -> Callable[..., None]:
     return with_retention
 
 
-def describe(retention: Retention) -> str:
+def describe(retention: library.Retention) -> str:
     """Returns the limits that are set, such as "7 days, 500 messages"."""
     parts = []
     if age_s := retention.max_age_s:

@@ -8,19 +8,17 @@ import time
 from collections import Counter
 from collections.abc import Awaitable, Callable, Iterable, Iterator, Mapping
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import click
 
+from kvctl import library
 from kvctl.arguments.options import combined
 from kvctl.arguments.parameters import POSITIVE, TTL
 from kvctl.benchmark.histogram import Histogram
 from kvctl.printing.output import show
 from kvctl.printing.progress import polled_bar
 from kvctl.settings import Settings
-
-if TYPE_CHECKING:
-    from kvraft.client import KvraftError
 
 ERROR_PAUSE_S = 0.1
 """The backoff after a rejection without a retry delay."""
@@ -55,7 +53,7 @@ class Run:
     """How long calls are begun, if their number is not limited."""
     latencies: Histogram = field(default_factory=Histogram)
     errors: Counter[str] = field(default_factory=Counter)
-    last_error: KvraftError | None = None
+    last_error: library.KvraftError | None = None
     begun: int = 0
     """Calls."""
     _began_s: float | None = None
@@ -97,7 +95,7 @@ class Run:
         self.begun += 1
         return self.begun - 1
 
-    async def failed(self, error: KvraftError) -> None:
+    async def failed(self, error: library.KvraftError) -> None:
         """Counts it, and waits until it makes sense to ask again."""
         self.errors[error.reason] += 1
         self.last_error = error
@@ -106,7 +104,6 @@ class Run:
 
 async def call_all(run: Run, operation: Callable[[int], Awaitable[object]]) -> None:
     """Every caller asks, waits for the answer, and asks again."""
-    from kvraft.client import KvraftError
 
     async def caller() -> None:
         while not run.is_over():
@@ -114,7 +111,7 @@ async def call_all(run: Run, operation: Callable[[int], Awaitable[object]]) -> N
             began_s = time.perf_counter()
             try:
                 await operation(number)
-            except KvraftError as error:
+            except library.KvraftError as error:
                 await run.failed(error)
             else:
                 run.latencies.add(time.perf_counter() - began_s)

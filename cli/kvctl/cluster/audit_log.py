@@ -4,19 +4,17 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
+from kvctl import library
 from kvctl.printing.objects import fields_of, to_object
 from kvctl.printing.output import to_document
 from kvctl.process.files import open_output
 
-if TYPE_CHECKING:
-    from kvraft.client import AuditEntry, SyncClient
 
-
-def entries_from(client: SyncClient, revision: int) -> Sequence[AuditEntry]:
+def entries_from(client: library.SyncClient, revision: int) -> Sequence[library.AuditEntry]:
     """Returns the entries from the main chain's last one at or before a revision, oldest first."""
-    entries: list[AuditEntry] = []
+    entries: list[library.AuditEntry] = []
     for entry in client.admin.all_audit_entries():
         entries.append(entry)
         if entry.revision <= revision and entry.action != "delete":
@@ -24,12 +22,14 @@ def entries_from(client: SyncClient, revision: int) -> Sequence[AuditEntry]:
     return entries[::-1]
 
 
-def exported(cell_id: int | None, entry: AuditEntry) -> dict[str, Any]:
+def exported(cell_id: int | None, entry: library.AuditEntry) -> dict[str, Any]:
     """Returns an entry's fields for JSON, with its cell if the cluster is sharded."""
     return fields_of(entry) if cell_id is None else {"cell_id": cell_id, **fields_of(entry)}
 
 
-def write_export(file: Path | None, entries: Iterable[tuple[int | None, AuditEntry]], since: int = 0) -> None:
+def write_export(
+    file: Path | None, entries: Iterable[tuple[int | None, library.AuditEntry]], since: int = 0
+) -> None:
     """Writes the entries after a revision, each with its cell, to a file or stdout in the format of `kvctl
     audit export`. If the main chain has none, it records where that ends."""
     from kvraft.backup.audit_files import nothing_after, numbered

@@ -6,17 +6,13 @@ import os
 from collections.abc import AsyncIterator, Iterator, Mapping
 from contextlib import asynccontextmanager, contextmanager
 from dataclasses import asdict
-from typing import TYPE_CHECKING
 
 import click
 
+from kvctl import library
 from kvctl.exit_codes import ExitCode
 from kvctl.failure import Failure
 from kvctl.settings import Settings
-
-if TYPE_CHECKING:
-    from kvraft.client import Client, KvraftError, Status, SyncClient
-
 
 PROBE_S = 1.0
 """The timeout of diagnostic requests, such as the status queries after a failed call."""
@@ -25,18 +21,16 @@ PROBE_S = 1.0
 @contextmanager
 def connect(
     settings: Settings, *, endpoints: str | None = None, register: bool = False
-) -> Iterator[SyncClient]:
+) -> Iterator[library.SyncClient]:
     """Yields a client for the cluster, or for other endpoints than the settings name; registered, where it
     writes more than once. What fails within becomes a Failure."""
     _prepare(settings)
-    from kvraft.client import DeadlineExceeded, SyncClient, Unavailable
-
     if settings.via is None and _may_relay(settings, endpoints):
         with connect(settings) as local:
             settings.via = _relaying(local.cluster.status_of_all())
     with _failing():
         with checked():
-            client = SyncClient(
+            client = library.SyncClient(
                 endpoints or settings.endpoints,
                 tls=settings.tls,
                 token=settings.token_file,
@@ -48,24 +42,22 @@ def connect(
         with client:
             try:
                 yield client
-            except (Unavailable, DeadlineExceeded) as error:
+            except (library.Unavailable, library.DeadlineExceeded) as error:
                 # Over the same connections: gRPC does not like another event loop after this one.
                 _add_endpoint_notes(error, client.with_timeout(PROBE_S).cluster.status_of_all())
                 raise
 
 
 @asynccontextmanager
-async def connect_async(settings: Settings, *, endpoints: str | None = None) -> AsyncIterator[Client]:
+async def connect_async(settings: Settings, *, endpoints: str | None = None) -> AsyncIterator[library.Client]:
     """Yields a client as `connect` does, for what needs an event loop."""
     _prepare(settings)
-    from kvraft.client import Client, DeadlineExceeded, Unavailable
-
     if settings.via is None and _may_relay(settings, endpoints):
         async with connect_async(settings) as local:
             settings.via = _relaying(await local.cluster.status_of_all())
     with _failing():
         with checked():
-            client = Client(
+            client = library.Client(
                 endpoints or settings.endpoints,
                 tls=settings.tls,
                 token=settings.token_file,
@@ -75,7 +67,7 @@ async def connect_async(settings: Settings, *, endpoints: str | None = None) -> 
         async with client:
             try:
                 yield client
-            except (Unavailable, DeadlineExceeded) as error:
+            except (library.Unavailable, library.DeadlineExceeded) as error:
                 _add_endpoint_notes(error, await client.with_timeout(PROBE_S).cluster.status_of_all())
                 raise
 
@@ -86,7 +78,7 @@ def _may_relay(settings: Settings, endpoints: str | None) -> bool:
     return is_remote and settings.uses_admin_socket and settings.token_file is None
 
 
-def _relaying(answers: Mapping[str, Status | KvraftError]) -> str:
+def _relaying(answers: Mapping[str, library.Status | library.KvraftError]) -> str:
     """Returns a socket that responds, and so can relay, or an empty string."""
     from kvctl.cluster.endpoints import answering
 
@@ -112,7 +104,7 @@ def checked() -> Iterator[None]:
         raise click.UsageError(str(error)) from None
 
 
-def mark_partial(error: KvraftError) -> None:
+def mark_partial(error: library.KvraftError) -> None:
     """Removes the claim that nothing was applied from the error of a range deletion or an import. It keeps
     the exit code of its cause, because these commands are documented to fail in part."""
     from kvraft.client.wire.status import without_outcome
@@ -122,15 +114,15 @@ def mark_partial(error: KvraftError) -> None:
 
 @contextmanager
 def _failing() -> Iterator[None]:
-    from kvraft.client.errors import KvraftError
-
     try:
         yield
-    except KvraftError as error:
+    except library.KvraftError as error:
         raise _failure(error) from error
 
 
-def _add_endpoint_notes(error: KvraftError, answers: Mapping[str, Status | KvraftError]) -> None:
+def _add_endpoint_notes(
+    error: library.KvraftError, answers: Mapping[str, library.Status | library.KvraftError]
+) -> None:
     """Adds how each endpoint is, if there are several: the last one that was tried is seldom the reason."""
     from kvctl.cluster.endpoints import healths
 
@@ -139,25 +131,23 @@ def _add_endpoint_notes(error: KvraftError, answers: Mapping[str, Status | Kvraf
             error.add_note(f"  {each.endpoint}: {each.text}")
 
 
-def _failure(error: KvraftError) -> Failure:
-    from kvraft.client import Compacted, DeviceListStaleError, InvalidArgument, ResourceExhausted
-
+def _failure(error: library.KvraftError) -> Failure:
     message = "\n".join([str(error), *getattr(error, "__notes__", [])])
     fields: dict[str, object] = {}
-    if isinstance(error, InvalidArgument):
+    if isinstance(error, library.InvalidArgument):
         fields["violations"] = [asdict(violation) for violation in error.violations]
-    if isinstance(error, ResourceExhausted):
+    if isinstance(error, library.ResourceExhausted):
         fields["retry_after_s"] = error.retry_after_s
-    if isinstance(error, Compacted):
+    if isinstance(error, library.Compacted):
         fields["oldest_revision"] = error.oldest_revision
-    if isinstance(error, DeviceListStaleError):
+    if isinstance(error, library.DeviceListStaleError):
         for name, devices in (("missing", error.missing), ("extra", error.extra)):
             fields[f"{name}_devices"] = [{"user_id": user, "device_id": device} for user, device in devices]
             message += "".join(f"\n  {name}: {user}/{device}" for user, device in devices)
     return Failure(message, exit_code=_exit_code(error), reason=error.reason, applied=error.applied, **fields)
 
 
-def _exit_code(error: KvraftError) -> ExitCode:
+def _exit_code(error: library.KvraftError) -> ExitCode:
     from kvraft.client import errors
 
     match error:

@@ -6,12 +6,9 @@ import asyncio
 from collections import Counter
 from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING
 
+from kvctl import library
 from kvctl.failure import unavailable_error
-
-if TYPE_CHECKING:
-    from kvraft.client import Client, LogHash
 
 PORTION = 10_000
 """Entries that are hashed in a call, unless they are many bytes."""
@@ -45,7 +42,7 @@ class Comparison:
 
 
 async def compare(
-    client: Client, endpoints: Collection[str], first: int, last: int, tell: Callable[[int], None]
+    client: library.Client, endpoints: Collection[str], first: int, last: int, tell: Callable[[int], None]
 ) -> Comparison:
     """Compares the entries first..last of the members at these endpoints, all of which have applied them.
     Raises KvraftError, Failure."""
@@ -69,7 +66,7 @@ async def compare(
     return found
 
 
-async def _narrow(client: Client, endpoints: Collection[str], first: int, last: int) -> Difference:
+async def _narrow(client: library.Client, endpoints: Collection[str], first: int, last: int) -> Difference:
     """Finds the first entry that differs, which is among these."""
     while True:
         hashes = await _hash_common_range(client, endpoints, first, (first + last) // 2)
@@ -84,8 +81,8 @@ async def _narrow(client: Client, endpoints: Collection[str], first: int, last: 
 
 
 async def _hash_common_range(
-    client: Client, endpoints: Collection[str], first: int, last: int
-) -> Sequence[LogHash]:
+    client: library.Client, endpoints: Collection[str], first: int, last: int
+) -> Sequence[library.LogHash]:
     """Returns the hashes of the same entries of every node: from a later one on, if a log has been cut."""
     for _ in range(TRIES_MAX):
         hashes = await asyncio.gather(

@@ -5,16 +5,13 @@ from __future__ import annotations
 import ipaddress
 import re
 from collections.abc import Sequence
-from typing import TYPE_CHECKING
 
 import click
 
+from kvctl import library
 from kvctl.arguments.parameters import POSITIVE
 from kvctl.failure import refuse
 from kvraft.config.values import Kind
-
-if TYPE_CHECKING:
-    from kvraft.client import Member
 
 _NAME = re.compile(r"[\w\[:][\w.:\[\]%-]*")
 
@@ -33,7 +30,7 @@ def _read_member(text: str) -> int | str:
 MEMBER = Kind("an ID, a host or HOST:PORT", "MEMBER", _read_member)
 
 
-def find_member(members: Sequence[Member], name: str) -> int:
+def find_member(members: Sequence[library.Member], name: str) -> int:
     """Returns the ID of the only member with this address or host, or else whose host begins with these DNS
     labels. Raises Failure, UsageError."""
     wanted = _normalized(name)
@@ -54,7 +51,7 @@ def find_member(members: Sequence[Member], name: str) -> int:
     return found[0]
 
 
-def describe(members: Sequence[Member]) -> str:
+def describe(members: Sequence[library.Member]) -> str:
     """Returns the members' IDs and client addresses."""
     return ", ".join(f"{each.id} ({each.client_address})".removesuffix(" ()") for each in members)
 

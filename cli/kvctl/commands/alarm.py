@@ -2,10 +2,11 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, cast
+from typing import cast
 
 import click
 
+from kvctl import library
 from kvctl.cluster.connection import connect
 from kvctl.cluster.endpoints import answering, unreachable
 from kvctl.failure import unavailable_error
@@ -15,9 +16,6 @@ from kvctl.printing.output import print_note, show
 from kvctl.settings import Command, Settings
 from kvctl.sharding.cells import alarms_of_cells, cells_of, known_map
 from kvctl.sharding.unlisted import with_all_members
-
-if TYPE_CHECKING:
-    from kvraft.client import Alarm
 
 
 @click.group(cls=CommandGroup)
@@ -31,7 +29,7 @@ def alarm() -> None:
     """
 
 
-def _line(each: Alarm) -> str:
+def _line(each: library.Alarm) -> str:
     return f"{each.since.isoformat(timespec='seconds')}  {each.kind}  {each.message}"
 
 
@@ -48,13 +46,12 @@ def list_(settings: Settings) -> None:
     kvctl alarm list
     kvctl alarm list -o json | jq -r 'select(.kind == "no-space") | .member_id'
     """
-    from kvraft.client import KvraftError
     from kvraft.client.cluster import alarms_of
 
     with connect(settings) as client:
         answers = client.cluster.status_of_all()
         if not answering(answers):
-            raise cast("KvraftError", next(iter(answers.values())))
+            raise cast("library.KvraftError", next(iter(answers.values())))
         shard_map = known_map(client)
         found = alarms_of_cells(client) if shard_map.is_sharded else []
     answers = with_all_members(settings, answers, shard_map.live_cells)
@@ -67,7 +64,7 @@ def list_(settings: Settings) -> None:
         fields = fields_of(each) | ({"cell_id": cell_id} if shard_map.is_sharded else {})
         show(settings, fields, _line(each) + in_cell)
     if missing := [
-        f"{at}: {unreachable(each)}" for at, each in answers.items() if isinstance(each, KvraftError)
+        f"{at}: {unreachable(each)}" for at, each in answers.items() if isinstance(each, library.KvraftError)
     ]:
         raise unavailable_error("\n".join(["the alarms of these nodes are unknown:", *missing]))
     if not found and not settings.as_json:

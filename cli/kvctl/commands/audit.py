@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING, NoReturn
 
 import click
 
+from kvctl import library
 from kvctl.arguments.parameters import POSITIVE
 from kvctl.cluster.audit_log import entries_from, exported, write_export
 from kvctl.cluster.connection import connect
@@ -23,9 +24,8 @@ if TYPE_CHECKING:
     from collections.abc import Sequence
 
     from kvraft.backup.audit_files import Line
-    from kvraft.client import AuditEntry
 
-    _Row = tuple[int | None, AuditEntry]
+    _Row = tuple[int | None, library.AuditEntry]
     """An entry and its cell, which is None if the cluster is not sharded."""
 
 _COLUMNS: Columns[_Row] = {
@@ -74,8 +74,6 @@ def list_(settings: Settings, *, user_id: str | None, limit: int, cell_id: int |
     \b
     kvctl audit list --user alice
     """
-    from kvraft.client import DeadlineExceeded, Unavailable
-
     wanted = None if user_id is None else hashlib.sha256(user_id.encode()).digest()
     rows: list[_Row] = []
     unavailable: list[int] = []
@@ -86,7 +84,7 @@ def list_(settings: Settings, *, user_id: str | None, limit: int, cell_id: int |
             )
             try:
                 rows += ((found_in, each) for _, each in zip(range(limit), matching, strict=False))
-            except (DeadlineExceeded, Unavailable):
+            except (library.DeadlineExceeded, library.Unavailable):
                 if found_in is None or cell_id is not None:
                     raise
                 unavailable.append(found_in)
@@ -191,7 +189,7 @@ def _fail(problem: str) -> NoReturn:
     raise click.exceptions.Exit(1)
 
 
-def _missing(entries: Sequence[AuditEntry], saved: Sequence[Line], cell_id: int) -> int | None:
+def _missing(entries: Sequence[library.AuditEntry], saved: Sequence[Line], cell_id: int) -> int | None:
     """Returns the revision of the first exported entry that the log lacks and should still have."""
     hashes = {entry.revision: entry.sha256 for entry in entries}
     oldest = {

@@ -2,18 +2,14 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
-
 import click
 
+from kvctl import library
 from kvctl.arguments.grants import GRANT
 from kvctl.cluster.connection import connect
 from kvctl.groups import CommandGroup
 from kvctl.printing.output import show
 from kvctl.settings import Command, Settings
-
-if TYPE_CHECKING:
-    from kvraft.client import Grant
 
 _DISABLED = "auth is disabled: every client that a node admits has full access"
 
@@ -47,7 +43,7 @@ def whoami(settings: Settings) -> None:
 
 @auth.command("can-i", cls=Command)
 @click.argument("grant", type=GRANT)
-def can_i(settings: Settings, *, grant: Grant) -> None:
+def can_i(settings: Settings, *, grant: library.Grant) -> None:
     """Check whether you have a permission.
 
     See 'kvctl role --help' for the grant syntax. Exits with code 1 if you lack the permission.

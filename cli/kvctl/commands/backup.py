@@ -11,6 +11,7 @@ from typing import IO, TYPE_CHECKING, Any
 
 import click
 
+from kvctl import library
 from kvctl.arguments.parameters import FILE_THAT_EXISTS
 from kvctl.cluster.connection import checked, connect
 from kvctl.exit_codes import ExitCode
@@ -32,7 +33,6 @@ from kvraft.process.seeking import can_seek
 if TYPE_CHECKING:
     from kvctl.cluster.restore_points import RestorePoint
     from kvraft.backup.parts import Backup
-    from kvraft.client import BackupChunk, Cell, SyncClient
 
 _KEY = click.option(
     "--encryption-key",
@@ -123,7 +123,7 @@ def create(
 
 
 def _create_directory(
-    settings: Settings, path: Path, key: bytes | None, only: Sequence[Cell], missing: Sequence[int]
+    settings: Settings, path: Path, key: bytes | None, only: Sequence[library.Cell], missing: Sequence[int]
 ) -> None:
     from kvctl.sharding.cell_backup import save_cells, whole_directory
     from kvraft.backup import cell_set
@@ -144,7 +144,7 @@ def _create_directory(
     _show_cells(settings, saved, missing)
 
 
-def _create_file(settings: Settings, client: SyncClient, file: Path, key: bytes | None) -> None:
+def _create_file(settings: Settings, client: library.SyncClient, file: Path, key: bytes | None) -> None:
     if is_stream(file):
         _create_stream(settings, client, file, key)
         return
@@ -162,7 +162,7 @@ def _create_file(settings: Settings, client: SyncClient, file: Path, key: bytes 
     _show_file(settings, saved)
 
 
-def _create_stream(settings: Settings, client: SyncClient, file: Path, key: bytes | None) -> None:
+def _create_stream(settings: Settings, client: library.SyncClient, file: Path, key: bytes | None) -> None:
     """A stream cannot be read again, so this verifies the bytes on their way."""
     from kvraft.backup.parts import verify
 
@@ -175,7 +175,7 @@ def _create_stream(settings: Settings, client: SyncClient, file: Path, key: byte
 class _Tee(io.RawIOBase):
     """Reads the chunks of a backup as a file, and copies them to `out`."""
 
-    def __init__(self, chunks: Iterator[BackupChunk], out: IO[bytes]) -> None:
+    def __init__(self, chunks: Iterator[library.BackupChunk], out: IO[bytes]) -> None:
         super().__init__()
         self._chunks = chunks
         self._out = out

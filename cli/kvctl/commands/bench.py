@@ -9,10 +9,11 @@ import secrets
 import time
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import click
 
+from kvctl import library
 from kvctl.arguments.encoding import from_typed, to_cell
 from kvctl.arguments.options import combined
 from kvctl.arguments.parameters import BYTES
@@ -24,9 +25,6 @@ from kvctl.process.signals import run as run_async
 from kvctl.settings import Command, Settings
 from kvraft.api.limits import KEY_BYTES_MAX, VALUE_BYTES_MAX
 from kvraft.config.values import size
-
-if TYPE_CHECKING:
-    from kvraft.client import Client, Event
 
 KEYS_MAX = 10_000
 """Of a run: as many as one step of `delete_range` takes. Later calls write the same ones again."""
@@ -55,7 +53,7 @@ class Keys:
         return self.prefix + b"%0*d" % (self.key_bytes - len(self.prefix), number % self.count)
 
 
-Load = Callable[["Client", Run, Keys], Awaitable[None]]
+Load = Callable[["library.Client", Run, Keys], Awaitable[None]]
 
 
 _options = combined(
@@ -181,12 +179,10 @@ def _bench(
 
 
 async def _measure(settings: Settings, name: str, load: Load, run: Run, keys: Keys, *, keep: bool) -> None:
-    from kvraft.client import KeyRange
-
     about = {"key_bytes": keys.key_bytes, "value_bytes": len(keys.value), "prefix": keys.prefix}
     kept = [f"kept: {to_cell(keys.prefix, hexadecimal=settings.hex)}"] if keep else []
     async with connect_async(settings) as client:
-        await client.kv.count(KeyRange.prefix(keys.prefix))  # fails before anything is written
+        await client.kv.count(library.KeyRange.prefix(keys.prefix))  # fails before anything is written
         try:
             await measure(settings, name, run, lambda: load(client, run, keys), about=about, more=kept)
         finally:
@@ -194,13 +190,11 @@ async def _measure(settings: Settings, name: str, load: Load, run: Run, keys: Ke
                 await _delete(client, keys)
 
 
-async def _delete(client: Client, keys: Keys) -> None:
-    from kvraft.client import KeyRange, KvraftError
-
+async def _delete(client: library.Client, keys: Keys) -> None:
     try:
-        while (await client.kv.delete_range(KeyRange.prefix(keys.prefix))).more:
+        while (await client.kv.delete_range(library.KeyRange.prefix(keys.prefix))).more:
             pass
-    except KvraftError as error:
+    except library.KvraftError as error:
         error.add_note(
             f"Benchmark keys may remain. To delete them: kvctl --hex del --prefix {keys.prefix.hex()}"
         )
@@ -210,12 +204,12 @@ async def _delete(client: Client, keys: Keys) -> None:
 # --- loads ------------------------------------------------------------------------------------------
 
 
-async def _put(client: Client, run: Run, keys: Keys) -> None:
+async def _put(client: library.Client, run: Run, keys: Keys) -> None:
     await client.kv.put(keys.key(0), keys.value)  # which connects and registers the client
     await call_all(run, lambda number: client.kv.put(keys.key(number), keys.value))
 
 
-async def _get(client: Client, run: Run, keys: Keys) -> None:
+async def _get(client: library.Client, run: Run, keys: Keys) -> None:
     for first in range(0, keys.count, run.callers):
         numbers = range(first, min(first + run.callers, keys.count))
         # All are waited for: none may be written after the keys were deleted.
@@ -228,13 +222,13 @@ async def _get(client: Client, run: Run, keys: Keys) -> None:
     await call_all(run, lambda number: client.kv.get(keys.key(number)))
 
 
-async def _txn(client: Client, run: Run, keys: Keys) -> None:
-    from kvraft.client import Compare, Get, Put
-
+async def _txn(client: library.Client, run: Run, keys: Keys) -> None:
     def transaction(number: int) -> Awaitable[object]:
         key = keys.key(number)
-        stored = Put(key, keys.value)
-        return client.kv.txn(compare=[Compare.missing(key)], success=[stored], failure=[Get(key), stored])
+        stored = library.Put(key, keys.value)
+        return client.kv.txn(
+            compare=[library.Compare.missing(key)], success=[stored], failure=[library.Get(key), stored]
+        )
 
     await client.kv.put(keys.key(0), keys.value)
     await call_all(run, transaction)
@@ -246,7 +240,7 @@ class _Watches:
 
     __slots__ = ("_all_had_it", "_beginning", "_client", "_keys", "_missing", "_open", "_run", "_stamp")
 
-    def __init__(self, client: Client, run: Run, keys: Keys) -> None:
+    def __init__(self, client: library.Client, run: Run, keys: Keys) -> None:
         self._client = client
         self._run = run
         self._keys = keys
@@ -273,23 +267,19 @@ class _Watches:
                 each.cancel()
 
     async def _put(self) -> None:
-        from kvraft.client import KvraftError
-
         number = self._run.next_call()
         self._stamp = time.perf_counter_ns()
         self._missing = self._open
         self._all_had_it.clear()
         try:
             await self._client.kv.put(self._keys.key(number), self._value(self._stamp))
-        except KvraftError as error:
+        except library.KvraftError as error:
             await self._run.failed(error)
         else:
             await self._all_had_it.wait()
 
     async def _follow(self, start_revision: int) -> None:
-        from kvraft.client import KeyRange, KvraftError
-
-        keys = KeyRange.prefix(self._keys.prefix)
+        keys = library.KeyRange.prefix(self._keys.prefix)
         events = aiter(self._client.kv.watch(keys, start_revision=start_revision))
         stamp = -1
         try:
@@ -297,13 +287,13 @@ class _Watches:
                 stamp = self._had(await anext(events))
             async for event in events:
                 stamp = self._had(event)
-        except KvraftError as error:
+        except library.KvraftError as error:
             self._open -= 1
             if stamp != self._stamp:
                 self._one_less()
             await self._run.failed(error)
 
-    def _had(self, event: Event) -> int:
+    def _had(self, event: library.Event) -> int:
         """Notes that one watch had an event. Returns its stamp."""
         stamp = int.from_bytes(event.kv.value[:STAMP_BYTES])
         if stamp:
@@ -321,5 +311,5 @@ class _Watches:
         return stamp.to_bytes(STAMP_BYTES) + self._keys.value[STAMP_BYTES:]
 
 
-async def _watch(client: Client, run: Run, keys: Keys) -> None:
+async def _watch(client: library.Client, run: Run, keys: Keys) -> None:
     await _Watches(client, run, keys).measure()

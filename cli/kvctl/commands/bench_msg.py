@@ -4,19 +4,16 @@ from __future__ import annotations
 
 import asyncio
 import os
-from typing import TYPE_CHECKING
 
 import click
 
+from kvctl import library
 from kvctl.benchmark.load import Run, call_all, load_options, measure
 from kvctl.cluster.connection import connect_async
 from kvctl.process.signals import run as run_async
 from kvctl.settings import Command, Settings
 from kvraft.api.limits import PAYLOAD_BYTES_MAX
 from kvraft.config.values import size
-
-if TYPE_CHECKING:
-    from kvraft.client import Client
 
 SENDER = "kvctl-bench"
 DEVICE = "bench"
@@ -77,7 +74,7 @@ class _Recipient:
 
     __slots__ = ("_client", "_messages", "_user_id")
 
-    def __init__(self, client: Client, user_id: str) -> None:
+    def __init__(self, client: library.Client, user_id: str) -> None:
         self._client = client
         self._user_id = user_id
         self._messages = aiter(client.messages.receive(user_id, DEVICE))
@@ -87,15 +84,13 @@ class _Recipient:
 
     async def exchange(self, payload: bytes) -> None:
         """Sends a message and receives it. Raises KvraftError; the next call then reopens the receiver."""
-        from kvraft.client import KvraftError
-
         try:
             sent = await self._client.messages.send(SENDER, to=self._user_id, payload=payload)
             async for message in self._messages:
                 message.ack_soon()
                 if message.message.message_id == sent.message_id:
                     return
-        except KvraftError:
+        except library.KvraftError:
             await self.close()
             self._messages = aiter(self._client.messages.receive(self._user_id, DEVICE))
             raise

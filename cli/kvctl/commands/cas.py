@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 from pathlib import Path
-from typing import TYPE_CHECKING, NoReturn
+from typing import NoReturn
 
 import click
 
+from kvctl import library
 from kvctl.arguments.encoding import from_typed, to_cell
 from kvctl.arguments.options import check_one_expiry, key_ttl_option, lease_id_option, owner_option
 from kvctl.arguments.parameters import BYTES, REVISION
@@ -15,9 +16,6 @@ from kvctl.failure import exit_false
 from kvctl.input_output import value_file_option, value_of
 from kvctl.printing.output import show
 from kvctl.settings import Command, Settings
-
-if TYPE_CHECKING:
-    from kvraft.client import KeyValue, SyncClient
 
 
 @click.command(cls=Command)
@@ -98,7 +96,7 @@ def cas(
     _exit_changed(settings, name, expect, result.current)
 
 
-def _exit_changed(settings: Settings, key: bytes, expect: int, current: KeyValue | None) -> NoReturn:
+def _exit_changed(settings: Settings, key: bytes, expect: int, current: library.KeyValue | None) -> NoReturn:
     shown = to_cell(key, hexadecimal=settings.hex)
     found = f"is at revision {current.mod_revision}" if current else "does not exist"
     expected = f"revision {expect}" if expect else "no such key"
@@ -108,15 +106,13 @@ def _exit_changed(settings: Settings, key: bytes, expect: int, current: KeyValue
 
 
 def _expiry_to_keep(
-    client: SyncClient, key: bytes, owner: str | None, revision: int, *, may_keep: bool
+    client: library.SyncClient, key: bytes, owner: str | None, revision: int, *, may_keep: bool
 ) -> tuple[int, bool]:
     """Returns the lease (or 0) of a key that is at this revision, and whether it has a deadline. Raises
     UsageError if the caller has not said what becomes of them."""
-    from kvraft.client import PermissionDenied
-
     try:
         current = client.kv.get(key, owner=owner).kv if revision else None
-    except PermissionDenied as error:
+    except library.PermissionDenied as error:
         error.add_note("The key's lease is unknown. Specify --lease ID, or --lease 0 for none.")
         raise
     if current is None or current.mod_revision != revision:

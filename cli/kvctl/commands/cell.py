@@ -4,10 +4,11 @@ from __future__ import annotations
 
 from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import click
 
+from kvctl import library
 from kvctl.cluster.audit_log import entries_from, write_export
 from kvctl.cluster.connection import checked, connect
 from kvctl.failure import refuse, unavailable_error
@@ -24,10 +25,7 @@ from kvraft.api import text_files
 from kvraft.api.shards import CELL_ID_MAX
 from kvraft.process.output_files import is_stream
 
-if TYPE_CHECKING:
-    from kvraft.client import Cell, CellStatus
-
-_COLUMNS: Columns[CellStatus] = {
+_COLUMNS: Columns[library.CellStatus] = {
     "CELL": lambda each: each.cell.cell_id,
     "STATE": lambda each: each.cell.state,
     "SHARDS": lambda each: each.shard_count,
@@ -103,7 +101,7 @@ def list_(settings: Settings) -> None:
         raise unavailable_error("\n".join(problems), "UNHEALTHY")
 
 
-def _fault(status: CellStatus) -> str:
+def _fault(status: library.CellStatus) -> str:
     return "mismatched" if status.mismatched else "unreachable"
 
 
@@ -230,7 +228,7 @@ def remove(settings: Settings, *, cell_id: int, audit_file: Path | None, discard
         show(settings, {"cell_id": cell_id, "removed": found is not None}, text)
 
 
-def _keep_audit_log(settings: Settings, removed: Cell, file: Path | None) -> None:
+def _keep_audit_log(settings: Settings, removed: library.Cell, file: Path | None) -> None:
     with connect_cell(settings, removed) as client:
         entries = entries_from(client, 0)
     if file is not None:

@@ -2,10 +2,9 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
-
 import click
 
+from kvctl import library
 from kvctl.arguments.encoding import to_cell
 from kvctl.arguments.feed_leases import lease_options
 from kvctl.arguments.parameters import POSITIVE, SIZE
@@ -18,10 +17,7 @@ from kvraft.api.limits import CHANGE_AGE_MS_MAX, CHANGE_EVENTS_MAX, CHANGE_LEASE
 from kvraft.api.shards import SHARDS
 from kvraft.config.values import seconds
 
-if TYPE_CHECKING:
-    from kvraft.client import ChangeBatch, ChangeEvent, SubscriptionStatus
-
-_SUBSCRIPTIONS: Columns[SubscriptionStatus] = {
+_SUBSCRIPTIONS: Columns[library.SubscriptionStatus] = {
     "NAME": lambda each: to_cell(each.subscription.name),
     "KINDS": lambda each: ",".join(each.subscription.kinds),
     "PAYLOADS": lambda each: each.subscription.include_payloads,
@@ -88,17 +84,15 @@ def subscribe(
     kvctl change subscribe search --payloads
     kvctl change subscribe cleanup --kind erasure --kind group --max-age 1d
     """
-    from kvraft.client import KEEP, ChangeKind
-
     if max_bytes == 0:
         raise click.UsageError("--max-bytes must be greater than 0")
     with connect(settings) as client:
         result = client.changes.subscribe(
             name,
-            kinds=[ChangeKind(each) for each in kinds] or KEEP,
-            include_payloads=KEEP if payloads is None else payloads,
-            max_age_s=max_age_s or KEEP,
-            max_bytes=max_bytes or KEEP,
+            kinds=[library.ChangeKind(each) for each in kinds] or library.KEEP,
+            include_payloads=library.KEEP if payloads is None else payloads,
+            max_age_s=max_age_s or library.KEEP,
+            max_bytes=max_bytes or library.KEEP,
         )
     show(settings, result, "subscribed")
 
@@ -149,7 +143,7 @@ def lease(settings: Settings, *, name: str, max_events: int, lease_s: float, wai
     if settings.as_json:
         show_each(settings, leased.batches, {})
         return
-    columns: Columns[tuple[ChangeBatch, ChangeEvent]] = {
+    columns: Columns[tuple[library.ChangeBatch, library.ChangeEvent]] = {
         "PARTITION": lambda row: row[0].partition,
         "LEASE": lambda row: row[0].lease_revision,
         "KIND": lambda row: row[1].kind,
@@ -159,7 +153,7 @@ def lease(settings: Settings, *, name: str, max_events: int, lease_s: float, wai
     show_each(settings, [(batch, event) for batch in leased.batches for event in batch.events], columns)
 
 
-def _describe(event: ChangeEvent, *, hexadecimal: bool) -> str:
+def _describe(event: library.ChangeEvent, *, hexadecimal: bool) -> str:
     if (message := event.message) is None:
         lost = f"lost events: {event.lost_events}" if event.lost_events else "the cluster was restored"
         return to_cell(event.erased_user_id) if event.erased_user_id else lost
@@ -190,8 +184,8 @@ def ack(
     kvctl change ack search 517 42
     kvctl change ack search 517 42 --retry-after 0
     """
-    from kvraft.client import ChangeResult
-
     with connect(settings) as client:
-        done = client.changes.acknowledge(name, [ChangeResult(partition, lease_revision, retry_delay_s)])
+        done = client.changes.acknowledge(
+            name, [library.ChangeResult(partition, lease_revision, retry_delay_s)]
+        )
     show(settings, done, "acknowledged" if done.acknowledged else "no such lease")

@@ -2,10 +2,9 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
-
 import click
 
+from kvctl import library
 from kvctl.cluster.connection import connect
 from kvctl.exit_codes import ExitCode
 from kvctl.failure import Failure, refuse
@@ -14,9 +13,6 @@ from kvctl.printing.output import print_line, show
 from kvctl.printing.progress import bar
 from kvctl.settings import Command, Settings
 from kvctl.sharding.cells import cell_option, each_cell
-
-if TYPE_CHECKING:
-    from kvraft.client import CheckProgress, SyncClient
 
 
 @click.command(cls=Command)
@@ -55,11 +51,11 @@ def check(settings: Settings, *, max_findings: int, cell_id: int | None) -> None
 
 
 def _check_cell(
-    settings: Settings, client: SyncClient, cell_id: int | None, max_findings: int, *, compares: bool
-) -> tuple[int, CheckProgress]:
+    settings: Settings, client: library.SyncClient, cell_id: int | None, max_findings: int, *, compares: bool
+) -> tuple[int, library.CheckProgress]:
     """Prints the findings, and returns their number and the last progress report."""
     found = 0
-    last: CheckProgress | None = None
+    last: library.CheckProgress | None = None
     with bar(f"{_prefix(cell_id)}checking", lambda: 1.0) as tell:
         for step in client.admin.check(
             max_findings=max_findings, compare_cells=compares and cell_id is not None

@@ -5,10 +5,10 @@ from __future__ import annotations
 from collections.abc import Callable
 from datetime import datetime
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 import click
 
+from kvctl import library
 from kvctl.arguments.consistency import consistency_option
 from kvctl.arguments.encoding import to_cell
 from kvctl.arguments.parameters import BYTES, REVISION
@@ -19,10 +19,7 @@ from kvctl.input_output import INPUT, typed_value
 from kvctl.printing.output import Columns, Table, show, show_each
 from kvctl.settings import Command, Settings
 
-if TYPE_CHECKING:
-    from kvraft.client import BlockedUser, Consistency, Contact
-
-_COLUMNS: Columns[Contact] = {
+_COLUMNS: Columns[library.Contact] = {
     "CONTACT": lambda each: to_cell(each.contact_id),
     "NAME": lambda each: to_cell(each.display_name),
     "FAVORITE": lambda each: each.favorite,
@@ -32,22 +29,24 @@ _COLUMNS: Columns[Contact] = {
 }
 
 
-def _unless_deleted(value_of: Callable[[Contact], object]) -> Callable[[Contact | str], object]:
+def _unless_deleted(
+    value_of: Callable[[library.Contact], object],
+) -> Callable[[library.Contact | str], object]:
     return lambda each: None if isinstance(each, str) else value_of(each)
 
 
-_CHANGES: Columns[Contact | str] = {
+_CHANGES: Columns[library.Contact | str] = {
     "": lambda each: "deleted" if isinstance(each, str) else "changed",
     **{name: _unless_deleted(value_of) for name, value_of in _COLUMNS.items()},
     "CONTACT": lambda each: to_cell(each if isinstance(each, str) else each.contact_id),
 }
 """The columns of `sync`. A deleted contact is given as its ID."""
-_BLOCKED: Columns[BlockedUser] = {
+_BLOCKED: Columns[library.BlockedUser] = {
     "USER": lambda each: to_cell(each.user_id),
     "SCOPE": lambda each: each.scope,
     "SINCE": lambda each: each.block_time.isoformat(),
 }
-_WIDENED: Columns[BlockedUser] = {**_BLOCKED, "WIDENED": lambda each: each.widen_time}
+_WIDENED: Columns[library.BlockedUser] = {**_BLOCKED, "WIDENED": lambda each: each.widen_time}
 
 
 @click.group(cls=CommandGroup)
@@ -103,18 +102,16 @@ def set_(
     \b
     kvctl contact set alice bob --name Bob --favorite
     """
-    from kvraft.client import KEEP, ContactUpdate
-
     if unmute and mute_until is not None:
         raise click.UsageError("--mute-until and --unmute are mutually exclusive")
     if not unmute and all(given is None for given in (name, favorite, mute_until, data)):
         raise click.UsageError("nothing to update; specify --name, --favorite, --mute-until or --data")
-    update = ContactUpdate(
+    update = library.ContactUpdate(
         contact_id=contact_id,
-        display_name=KEEP if name is None else name,
-        favorite=KEEP if favorite is None else favorite,
-        mute_until=mute_until if unmute or mute_until is not None else KEEP,
-        data=KEEP if data is None else typed_value(data, hexadecimal=settings.hex),
+        display_name=library.KEEP if name is None else name,
+        favorite=library.KEEP if favorite is None else favorite,
+        mute_until=mute_until if unmute or mute_until is not None else library.KEEP,
+        data=library.KEEP if data is None else typed_value(data, hexadecimal=settings.hex),
         etag=etag,
     )
     with connect(settings) as client:
@@ -163,7 +160,7 @@ def find_users(settings: Settings, *, user_ids: tuple[str, ...]) -> None:
 @click.argument("user_id", metavar="USER")
 @click.argument("contact_id", metavar="CONTACT")
 @consistency_option
-def get(settings: Settings, *, user_id: str, contact_id: str, consistency: Consistency) -> None:
+def get(settings: Settings, *, user_id: str, contact_id: str, consistency: library.Consistency) -> None:
     """Show a contact.
 
     Exits with code 1 if the contact does not exist.
@@ -179,7 +176,7 @@ def get(settings: Settings, *, user_id: str, contact_id: str, consistency: Consi
 @contact.command("list", cls=Command)
 @click.argument("user_id", metavar="USER")
 @consistency_option
-def list_(settings: Settings, *, user_id: str, consistency: Consistency) -> None:
+def list_(settings: Settings, *, user_id: str, consistency: library.Consistency) -> None:
     """List a user's contacts, ordered by ID.
 
     \b
@@ -215,7 +212,7 @@ def rm(settings: Settings, *, user_id: str, contact_id: str, etag: str) -> None:
     help="Revision printed by the previous sync (default: full sync).",
 )
 @consistency_option
-def sync(settings: Settings, *, user_id: str, since: int, consistency: Consistency) -> None:
+def sync(settings: Settings, *, user_id: str, since: int, consistency: library.Consistency) -> None:
     """Show contact changes since a revision.
 
     Also prints the revision to pass as --since next time. Exits with code 1 (RESYNC_REQUIRED) if the revision
@@ -227,7 +224,7 @@ def sync(settings: Settings, *, user_id: str, since: int, consistency: Consisten
     """
     with connect(settings) as client:
         changes = client.contacts.sync(user_id, since, consistency=consistency)
-    rows: list[Contact | str] = [*changes.changed, *changes.deleted]
+    rows: list[library.Contact | str] = [*changes.changed, *changes.deleted]
     show(settings, changes, Table(_CHANGES, rows), f"revision {changes.revision}")
 
 
@@ -243,9 +240,7 @@ def block(settings: Settings, *, user_id: str, blocked_id: str, groups: bool) ->
     \b
     kvctl contact block alice eve
     """
-    from kvraft.client import BlockScope
-
-    scope = BlockScope.DIRECT_AND_GROUPS if groups else BlockScope.DIRECT
+    scope = library.BlockScope.DIRECT_AND_GROUPS if groups else library.BlockScope.DIRECT
     with connect(settings) as client:
         blocked = client.contacts.block(user_id, blocked_id, scope=scope)
     show(settings, blocked, "blocked")
@@ -268,7 +263,7 @@ def unblock(settings: Settings, *, user_id: str, blocked_id: str) -> None:
 @contact.command(cls=Command)
 @click.argument("user_id", metavar="USER")
 @consistency_option
-def blocked(settings: Settings, *, user_id: str, consistency: Consistency) -> None:
+def blocked(settings: Settings, *, user_id: str, consistency: library.Consistency) -> None:
     """List the users that a user has blocked, ordered by ID.
 
     \b

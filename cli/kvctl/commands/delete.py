@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 import sys
-from typing import TYPE_CHECKING
 
 import click
 
+from kvctl import library
 from kvctl.arguments.encoding import from_typed, to_cell
 from kvctl.arguments.options import owner_option
 from kvctl.arguments.parameters import BYTES
@@ -16,10 +16,6 @@ from kvctl.failure import Failure, confirm, exit_false
 from kvctl.printing.output import show
 from kvctl.printing.progress import bar
 from kvctl.settings import Command, Settings
-
-if TYPE_CHECKING:
-    from kvraft.client import KeyRange, SyncClient
-
 
 _PREFIX_IS_KEY = "\0"
 """The value of `--prefix` without one, as in etcd's `del KEY --prefix`: no argument can be that."""
@@ -75,15 +71,13 @@ def delete(
         _delete_key(settings, from_typed(key, hexadecimal=settings.hex), owner)
         return
 
-    from kvraft.client import KeyRange
-
     if prefix is not None:
-        keys = KeyRange.prefix(from_typed(prefix, hexadecimal=settings.hex))
+        keys = library.KeyRange.prefix(from_typed(prefix, hexadecimal=settings.hex))
     else:
         assert start_end is not None
-        keys = KeyRange(*(from_typed(text, hexadecimal=settings.hex) for text in start_end))
+        keys = library.KeyRange(*(from_typed(text, hexadecimal=settings.hex) for text in start_end))
     ask = sys.stdin.isatty() and not yes
-    if keys == KeyRange() and not (ask or yes):
+    if keys == library.KeyRange() and not (ask or yes):
         # As an unset variable of a script would make it.
         whose = "in the cluster" if owner is None else f"of {owner!r}"
         raise click.UsageError(f"this would delete every key {whose}; pass --yes to confirm")
@@ -101,9 +95,7 @@ def _delete_key(settings: Settings, key: bytes, owner: str | None) -> None:
         exit_false(settings, f"{to_cell(key, hexadecimal=settings.hex)} does not exist", reason="NOT_FOUND")
 
 
-def _delete_range(settings: Settings, keys: KeyRange, owner: str | None, *, ask: bool) -> None:
-    from kvraft.client import KvraftError
-
+def _delete_range(settings: Settings, keys: library.KeyRange, owner: str | None, *, ask: bool) -> None:
     deleted = 0
     with connect(settings, register=True) as client:
         if ask:
@@ -112,7 +104,7 @@ def _delete_range(settings: Settings, keys: KeyRange, owner: str | None, *, ask:
             while True:
                 try:
                     result = client.kv.delete_range(keys, owner=owner, audit=True)
-                except KvraftError as error:
+                except library.KvraftError as error:
                     if deleted:
                         mark_partial(error)
                     error.add_note(f"{deleted:,} keys in the range were deleted before the error.")
@@ -125,7 +117,7 @@ def _delete_range(settings: Settings, keys: KeyRange, owner: str | None, *, ask:
     show(settings, answer, f"deleted {deleted:,} keys, revision {result.header.revision}")
 
 
-def _confirm(client: SyncClient, keys: KeyRange, owner: str | None) -> None:
+def _confirm(client: library.SyncClient, keys: library.KeyRange, owner: str | None) -> None:
     count = client.kv.count(keys, owner=owner).count
     if not confirm(f"Delete {count:,} keys?"):
         raise Failure("nothing was deleted", exit_code=ExitCode.USAGE, reason="NOT_CONFIRMED")

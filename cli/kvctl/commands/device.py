@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from datetime import datetime
 from hashlib import sha256
-from typing import TYPE_CHECKING
 
 import click
 
+from kvctl import library
 from kvctl.arguments.consistency import consistency_option
 from kvctl.arguments.conversations import conversation_arguments
 from kvctl.arguments.encoding import to_cell
@@ -16,9 +16,6 @@ from kvctl.cluster.connection import connect
 from kvctl.groups import CommandGroup
 from kvctl.printing.output import Columns, Table, show, warn
 from kvctl.settings import Command, Settings
-
-if TYPE_CHECKING:
-    from kvraft.client import Consistency, Device, DevicePrekeys, DirectoryEntry, PrekeyCount
 
 
 @click.group(cls=CommandGroup)
@@ -56,7 +53,7 @@ def add(settings: Settings, *, user_id: str, device_id: str, label: str) -> None
 @device.command("list", cls=Command)
 @click.argument("user_id", metavar="USER")
 @consistency_option
-def list_(settings: Settings, *, user_id: str, consistency: Consistency) -> None:
+def list_(settings: Settings, *, user_id: str, consistency: library.Consistency) -> None:
     """List a user's devices in registration order.
 
     LOGGED OUT is the latest revocation time of the device or its user; tokens issued up to that time are
@@ -68,10 +65,10 @@ def list_(settings: Settings, *, user_id: str, consistency: Consistency) -> None
     with connect(settings) as client:
         listed = client.sessions.list_devices(user_id, consistency=consistency)
 
-    def revoke_time(device: Device) -> datetime | None:
+    def revoke_time(device: library.Device) -> datetime | None:
         return max(filter(None, (device.revoke_time, listed.revoke_time)), default=None)
 
-    columns: Columns[Device] = {
+    columns: Columns[library.Device] = {
         "DEVICE": lambda each: to_cell(each.device_id),
         "LABEL": lambda each: to_cell(each.label),
         "REGISTERED": lambda each: each.create_time,
@@ -83,7 +80,7 @@ def list_(settings: Settings, *, user_id: str, consistency: Consistency) -> None
 @device.command(cls=Command)
 @click.argument("user_id", metavar="USER")
 @consistency_option
-def prekeys(settings: Settings, *, user_id: str, consistency: Consistency) -> None:
+def prekeys(settings: Settings, *, user_id: str, consistency: library.Consistency) -> None:
     """Show the remaining prekeys of a user's devices.
 
     Prekeys are public keys for end-to-end encryption. Each ONE-TIME key is handed out once. The LAST RESORT
@@ -94,7 +91,7 @@ def prekeys(settings: Settings, *, user_id: str, consistency: Consistency) -> No
     """
     with connect(settings) as client:
         counted = client.prekeys.count(user_id, consistency=consistency)
-    columns: Columns[tuple[DevicePrekeys, PrekeyCount]] = {
+    columns: Columns[tuple[library.DevicePrekeys, library.PrekeyCount]] = {
         "DEVICE": lambda each: to_cell(each[0].device_id),
         "ALGORITHM": lambda each: to_cell(each[1].algorithm),
         "ONE-TIME": lambda each: each[1].one_time,
@@ -117,7 +114,7 @@ def directory(settings: Settings, *, conversation: dict[str, str]) -> None:
     """
     with connect(settings) as client:
         found = client.prekeys.directory(**conversation)
-    columns: Columns[DirectoryEntry] = {
+    columns: Columns[library.DirectoryEntry] = {
         "USER": lambda each: to_cell(each.user_id),
         "DEVICE": lambda each: to_cell(each.device_id),
         "FINGERPRINT": lambda each: sha256(each.identity_key).hexdigest()[:16],

@@ -13,6 +13,7 @@ from pathlib import Path
 
 import click
 
+from kvctl import library
 from kvctl.cluster.connection import PROBE_S, connect
 from kvctl.cluster.endpoints import healths, objects_of
 from kvctl.input_output import OUTPUT
@@ -72,11 +73,9 @@ def diagnose(settings: Settings, *, file: Path, ops_addresses: tuple[str, ...]) 
 
 
 def _add_nodes(bundle: tarfile.TarFile, settings: Settings) -> None:
-    from kvraft.client import KvraftError, ShardMap
-
     with connect(settings) as client:
-        shard_map = ShardMap()
-        with suppress(KvraftError):  # the statuses show why
+        shard_map = library.ShardMap()
+        with suppress(library.KvraftError):  # the statuses show why
             shard_map = client.with_timeout(PROBE_S).cells.shard_map(linearizable=False)
         first = client.cluster.status_of_all(with_load=True)
         others = unlisted(first, shard_map.live_cells)

@@ -5,10 +5,10 @@ from __future__ import annotations
 import sys
 from collections.abc import Iterator
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 import click
 
+from kvctl import library
 from kvctl.arguments.consistency import consistency_option
 from kvctl.arguments.encoding import from_typed
 from kvctl.arguments.options import owner_option
@@ -21,9 +21,6 @@ from kvctl.printing.progress import bar
 from kvctl.process.files import STDOUT, open_output
 from kvctl.settings import Command, Settings
 from kvraft.api.limits import OWNED_KEY_BYTES_MAX
-
-if TYPE_CHECKING:
-    from kvraft.client import Consistency, KeyRange, KeyValue, SyncClient
 
 TOLD_KEYS = 1_000
 """The bar moves after so many."""
@@ -42,7 +39,7 @@ TOLD_KEYS = 1_000
 @consistency_option
 @owner_option
 def export(
-    settings: Settings, *, prefix: str, file: Path | None, consistency: Consistency, owner: str | None
+    settings: Settings, *, prefix: str, file: Path | None, consistency: library.Consistency, owner: str | None
 ) -> None:
     """Export keys and values as JSON Lines.
 
@@ -58,9 +55,7 @@ def export(
     kvctl export --prefix users/ | kvctl --endpoints 10.1.0.1:7001 import -
     kvctl export --consistency stale -f rescued.jsonl     # works after quorum loss
     """
-    from kvraft.client import KeyRange
-
-    keys = KeyRange.prefix(from_typed(prefix, hexadecimal=settings.hex))
+    keys = library.KeyRange.prefix(from_typed(prefix, hexadecimal=settings.hex))
 
     def total() -> int:
         return client.kv.count(keys, consistency=consistency, owner=owner).count
@@ -85,33 +80,31 @@ def export(
 
 
 def _keys(
-    client: SyncClient, keys: KeyRange, owner: str | None, consistency: Consistency
-) -> Iterator[tuple[str | None, KeyValue]]:
+    client: library.SyncClient, keys: library.KeyRange, owner: str | None, consistency: library.Consistency
+) -> Iterator[tuple[str | None, library.KeyValue]]:
     """Yields the keys of one owner, or else all keys, each after its owner. Raises KvraftError."""
-    from kvraft.client import LINEARIZABLE, STALE, KvraftError, PermissionDenied
-
     for kv in client.kv.stream_range(keys, consistency=consistency, owner=owner):
         yield owner, kv
     if owner is not None or len(keys.start) > OWNED_KEY_BYTES_MAX:
         return
     try:
         # Revisions belong to one cell, so a minimum is replaced with the strongest level.
-        yield from client.kv.owned_keys(keys, consistency=STALE if consistency is STALE else LINEARIZABLE)
-    except PermissionDenied:
+        yield from client.kv.owned_keys(
+            keys, consistency=library.STALE if consistency is library.STALE else library.LINEARIZABLE
+        )
+    except library.PermissionDenied:
         warn("keys with an owner were not exported, because that needs the permission read:users:")
-    except KvraftError as error:
+    except library.KvraftError as error:
         if error.reason not in ("FEATURE_LEVEL", "UNIMPLEMENTED"):  # an older cluster has no such keys
             raise
 
 
-def _remaining_s(client: SyncClient, kv: KeyValue, consistency: Consistency) -> float:
+def _remaining_s(client: library.SyncClient, kv: library.KeyValue, consistency: library.Consistency) -> float:
     """Returns the remaining time of a key's lease, or 0 if it has ended since the snapshot. Raises
     KvraftError."""
-    from kvraft.client import LeaseNotFound
-
     try:
         return client.lease.get(kv.lease_id, consistency=consistency).lease.remaining_s
-    except LeaseNotFound as error:
+    except library.LeaseNotFound as error:
         current = client.kv.get(kv.key, consistency=consistency).kv
         if current is None or current.lease_id != kv.lease_id:
             return 0.0

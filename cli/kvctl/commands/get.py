@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import sys
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 import click
 
+from kvctl import library
 from kvctl.arguments.consistency import consistency_option
 from kvctl.arguments.encoding import from_typed, is_text, to_cell, to_text
 from kvctl.arguments.options import owner_option
@@ -19,10 +19,7 @@ from kvctl.printing.output import Columns, Table, print_line, print_note, print_
 from kvctl.process.files import open_output
 from kvctl.settings import Command, Settings
 
-if TYPE_CHECKING:
-    from kvraft.client import Consistency, KeyValue
-
-_METADATA: Columns[tuple[KeyValue, int]] = {
+_METADATA: Columns[tuple[library.KeyValue, int]] = {
     "KEY": lambda row: row[0].key,
     "VALUE": lambda row: row[0].value,
     "CREATED": lambda row: row[0].create_revision,
@@ -30,7 +27,7 @@ _METADATA: Columns[tuple[KeyValue, int]] = {
     "VERSION": lambda row: row[0].version,
     "READ AT": lambda row: row[1],
 }
-_EXPIRY: Columns[tuple[KeyValue, int]] = {"EXPIRES": lambda row: row[0].expire_time}
+_EXPIRY: Columns[tuple[library.KeyValue, int]] = {"EXPIRES": lambda row: row[0].expire_time}
 
 
 @click.command(cls=Command)
@@ -56,7 +53,7 @@ def get(
     metadata: bool,
     to_file: Path | None,
     raw: bool,
-    consistency: Consistency,
+    consistency: library.Consistency,
     owner: str | None,
 ) -> None:
     """Print the value of a key.

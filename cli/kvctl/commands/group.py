@@ -2,10 +2,9 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
-
 import click
 
+from kvctl import library
 from kvctl.arguments.consistency import consistency_option
 from kvctl.arguments.encoding import to_cell
 from kvctl.arguments.options import actor_option
@@ -18,15 +17,12 @@ from kvctl.printing.output import Columns, Table, show, show_each
 from kvctl.settings import Command, Settings
 from kvraft.api.units import duration_text
 
-if TYPE_CHECKING:
-    from kvraft.client import Consistency, GroupMember, UserGroup
-
-_MEMBERS: Columns[GroupMember] = {
+_MEMBERS: Columns[library.GroupMember] = {
     "MEMBER": lambda each: to_cell(each.user_id),
     "ROLE": lambda each: each.role,
     "JOINED": lambda each: each.join_revision,
 }
-_GROUPS: Columns[UserGroup] = {
+_GROUPS: Columns[library.UserGroup] = {
     "GROUP": lambda each: to_cell(each.group_id),
     "ROLE": lambda each: "(unavailable)" if each.unavailable else each.role,
     "JOINED": lambda each: each.join_revision,
@@ -111,8 +107,6 @@ def create(
     \b
     kvctl group create friends ada bob cyd --title "Old friends"
     """
-    from kvraft.client import Retention
-
     with connect(settings) as client:
         created = client.groups.create(
             group_id,
@@ -121,7 +115,7 @@ def create(
             title=title,
             data=typed_value(data, hexadecimal=settings.hex),
             membership_events=bool(membership_events),
-            history_retention=None if retention is None else retention.applied_to(Retention),
+            history_retention=None if retention is None else retention.applied_to(library.Retention),
             admins_only=bool(admins_only),
             disappear_after_s=lifetime_s or None,
             broadcast=broadcast,
@@ -164,8 +158,6 @@ def set_(
     kvctl group set family --membership-events --history-max-messages 10000
     kvctl group set family --disappear-after 7d
     """
-    from kvraft.client import KEEP
-
     given = title, data, is_open, membership_events, admins_only, lifetime_s, retention
     if all(each is None for each in given):
         raise click.UsageError("nothing to update; specify --title, --data or a setting")
@@ -175,13 +167,13 @@ def set_(
         )
         updated = client.groups.update(
             group_id,
-            title=KEEP if title is None else title,
-            data=KEEP if data is None else typed_value(data, hexadecimal=settings.hex),
-            membership_events=KEEP if membership_events is None else membership_events,
-            history_retention=limits or KEEP,
-            admins_only=KEEP if admins_only is None else admins_only,
-            disappear_after_s=KEEP if lifetime_s is None else lifetime_s or None,
-            open=KEEP if is_open is None else is_open,
+            title=library.KEEP if title is None else title,
+            data=library.KEEP if data is None else typed_value(data, hexadecimal=settings.hex),
+            membership_events=library.KEEP if membership_events is None else membership_events,
+            history_retention=limits or library.KEEP,
+            admins_only=library.KEEP if admins_only is None else admins_only,
+            disappear_after_s=library.KEEP if lifetime_s is None else lifetime_s or None,
+            open=library.KEEP if is_open is None else is_open,
             etag=etag,
             actor_id=actor_id,
         )
@@ -191,7 +183,7 @@ def set_(
 @group.command("show", cls=Command)
 @click.argument("group_id", metavar="GROUP")
 @consistency_option
-def show_(settings: Settings, *, group_id: str, consistency: Consistency) -> None:
+def show_(settings: Settings, *, group_id: str, consistency: library.Consistency) -> None:
     """Show a group and its members, ordered by ID.
 
     For a channel, also shows the posts that are being delivered; its subscribers see only the number of
@@ -200,13 +192,11 @@ def show_(settings: Settings, *, group_id: str, consistency: Consistency) -> Non
     \b
     kvctl group show family
     """
-    from kvraft.client import PermissionDenied
-
     with connect(settings) as client:
         found = client.groups.get(group_id, consistency=consistency)
         try:
             members = list(client.groups.all_members(group_id, consistency=consistency))
-        except PermissionDenied as error:
+        except library.PermissionDenied as error:
             if error.reason != "NOT_ADMIN":
                 raise
             members = []
@@ -287,17 +277,15 @@ def role(settings: Settings, *, group_id: str, user_id: str, role: str, actor_id
     \b
     kvctl group role family bob admin --as ada
     """
-    from kvraft.client import GroupRole
-
     with connect(settings) as client:
-        result = client.groups.set_role(group_id, user_id, GroupRole(role), actor_id=actor_id)
+        result = client.groups.set_role(group_id, user_id, library.GroupRole(role), actor_id=actor_id)
     show(settings, result, role)
 
 
 @group.command("list", cls=Command)
 @click.argument("user_id", metavar="USER")
 @consistency_option
-def list_(settings: Settings, *, user_id: str, consistency: Consistency) -> None:
+def list_(settings: Settings, *, user_id: str, consistency: library.Consistency) -> None:
     """List a user's groups, ordered by ID.
 
     \b

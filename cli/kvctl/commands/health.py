@@ -4,10 +4,11 @@ from __future__ import annotations
 
 import time
 from contextlib import ExitStack
-from typing import TYPE_CHECKING, NamedTuple
+from typing import NamedTuple
 
 import click
 
+from kvctl import library
 from kvctl.cluster.connection import PROBE_S, connect
 from kvctl.cluster.endpoints import Health, answering, authorized, healths
 from kvctl.exit_codes import ExitCode
@@ -23,17 +24,14 @@ from kvctl.sharding.cells import (
     without_other_cells,
 )
 
-if TYPE_CHECKING:
-    from kvraft.client import Alarm, KvraftError, SyncClient
-
 _POLL_S = 0.2
 
 
 class _Report(NamedTuple):
-    outage: KvraftError | str | None
+    outage: library.KvraftError | str | None
     """Why the cluster or cell does not serve. One unhealthy node is no outage."""
     endpoints: list[Health]
-    alarms: list[Alarm]
+    alarms: list[library.Alarm]
     """About whole cells. Those of a node are part of its health."""
 
     @property
@@ -89,8 +87,6 @@ def _await_health(settings: Settings, *, cluster: bool, cell_id: int | None) -> 
 
 
 def _examine(settings: Settings, *, cluster: bool, cell_id: int | None) -> _Report:
-    from kvraft.client import AlarmKind
-
     own_cell, all_cells = _member_addresses(settings, cell_id) if cluster else (None, None)
     with ExitStack() as stack:
         client = status_client = stack.enter_context(connect(settings, endpoints=all_cells))
@@ -113,7 +109,7 @@ def _examine(settings: Settings, *, cluster: bool, cell_id: int | None) -> _Repo
         if is_reachable and not is_leaderless and not cell_id:
             alarms = [alarm for _, alarm in alarms_of_cells(client, cell_id)]
     # An unavailable cell comes first, because it would also be the cause of a failed read.
-    outage = "; ".join(each.message for each in alarms if each.kind is AlarmKind.NO_LEADER) or error
+    outage = "; ".join(each.message for each in alarms if each.kind is library.AlarmKind.NO_LEADER) or error
     if not outage and is_leaderless:
         outage = "no endpoint has a leader"
     return _Report(outage, healths(statuses), alarms)
@@ -128,23 +124,22 @@ def _member_addresses(settings: Settings, cell_id: int | None) -> tuple[str, str
     return ",".join(own), ",".join(own + others)
 
 
-def _read_error(client: SyncClient) -> KvraftError | None:
+def _read_error(client: library.SyncClient) -> library.KvraftError | None:
     """Returns why a linearizable read fails."""
-    from kvraft.client import KvraftError, PermissionDenied
-
     try:
         try:
             client.kv.get(b"\x00")
-        except PermissionDenied:
+        except library.PermissionDenied:
             client.cells.shard_map(linearizable=True)  # needs the same quorum, but no permission
-    except KvraftError as error:
+    except library.KvraftError as error:
         return error
     return None
 
 
-def _cell_error(client: SyncClient, cell_id: int, timeout_s: float) -> KvraftError | str | None:
+def _cell_error(
+    client: library.SyncClient, cell_id: int, timeout_s: float
+) -> library.KvraftError | str | None:
     """Returns why a cell does not report its status, which needs its quorum, within the timeout."""
-    from kvraft.client import KvraftError
     from kvraft.client.cell_health import LIST_S
 
     deadline_s = time.monotonic() + timeout_s
@@ -157,7 +152,7 @@ def _cell_error(client: SyncClient, cell_id: int, timeout_s: float) -> KvraftErr
             if not error or time.monotonic() >= deadline_s:
                 return error or None
             time.sleep(_POLL_S)
-    except KvraftError as failed:
+    except library.KvraftError as failed:
         return failed
 
 

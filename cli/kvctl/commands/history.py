@@ -5,10 +5,11 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator
 from dataclasses import replace
 from functools import partial
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import click
 
+from kvctl import library
 from kvctl.arguments.consistency import consistency_option
 from kvctl.arguments.conversations import conversation_arguments, device_option, settings_text
 from kvctl.arguments.encoding import to_cell
@@ -20,23 +21,13 @@ from kvctl.printing.messages import content, with_sender
 from kvctl.printing.output import Columns, Table, print_note, show, show_each
 from kvctl.settings import Command, Settings
 
-if TYPE_CHECKING:
-    from kvraft.client import (
-        Consistency,
-        Conversation,
-        ConversationChange,
-        HistoryEntry,
-        HistoryPage,
-        ReadMarker,
-    )
-
 _PAGE_SIZE_MAX = 1_000
 _PREVIEW_CHARACTERS = 60
-_MARKERS: Columns[ReadMarker] = {
+_MARKERS: Columns[library.ReadMarker] = {
     "PARTICIPANT": lambda each: to_cell(each.user_id),
     "READ THROUGH": lambda each: each.read_revision,
 }
-_CHANGES: Columns[ConversationChange] = {
+_CHANGES: Columns[library.ConversationChange] = {
     "PEER": lambda each: to_cell(each.peer_id),
     "GROUP": lambda each: to_cell(each.group_id),
     "UNREAD": lambda each: each.conversation.unread_count if each.conversation else 0,
@@ -65,7 +56,7 @@ def history() -> None:
 @history.command("list", cls=Command)
 @click.argument("user_id", metavar="USER")
 @consistency_option
-def list_(settings: Settings, *, user_id: str, consistency: Consistency) -> None:
+def list_(settings: Settings, *, user_id: str, consistency: library.Consistency) -> None:
     """List a user's conversations, newest first.
 
     \b
@@ -73,7 +64,7 @@ def list_(settings: Settings, *, user_id: str, consistency: Consistency) -> None
     """
     with connect(settings) as client:
         found = list(client.history.all_conversations(user_id, consistency=consistency))
-    columns: Columns[Conversation] = {
+    columns: Columns[library.Conversation] = {
         "PEER": lambda each: to_cell(each.peer_id),
         "GROUP": lambda each: to_cell(each.group_id),
         "UNREAD": lambda each: each.unread_count,
@@ -110,7 +101,7 @@ def show_(
     before: int | None,
     after: int | None,
     limit: int,
-    consistency: Consistency,
+    consistency: library.Consistency,
 ) -> None:
     """Print the messages of a conversation.
 
@@ -138,7 +129,7 @@ def show_(
 @history.command(cls=Command)
 @conversation_arguments
 @consistency_option
-def status(settings: Settings, *, conversation: dict[str, Any], consistency: Consistency) -> None:
+def status(settings: Settings, *, conversation: dict[str, Any], consistency: library.Consistency) -> None:
     """Show a conversation's unread count and markers.
 
     The table lists how far the other participants have read. Exits with code 1 if USER has no history in the
@@ -250,7 +241,7 @@ def clear(
     show(settings, result, f"cleared through {through}" if through else "there was nothing to clear")
 
 
-def _entries(read: Callable[..., HistoryPage], count: int) -> Iterator[HistoryEntry]:
+def _entries(read: Callable[..., library.HistoryPage], count: int) -> Iterator[library.HistoryEntry]:
     """Yields the first `count` entries, reading no more than that."""
     token = ""
     while count > 0:
@@ -261,13 +252,13 @@ def _entries(read: Callable[..., HistoryPage], count: int) -> Iterator[HistoryEn
             return
 
 
-def _line(settings: Settings, entry: HistoryEntry) -> str:
+def _line(settings: Settings, entry: library.HistoryEntry) -> str:
     when = entry.time.astimezone().strftime("%Y-%m-%d %H:%M:%S")
     text = with_sender(entry.message, _text(settings, entry)) + _reactions(settings, entry)
     return f"{entry.revision:>8}  {when}  {to_cell(entry.message.message_id)}  {text}"
 
 
-def _reactions(settings: Settings, entry: HistoryEntry) -> str:
+def _reactions(settings: Settings, entry: library.HistoryEntry) -> str:
     counts = entry.reactions.counts
     parts = [f"{to_cell(each.value, hexadecimal=settings.hex)} {each.count}" for each in counts]
     if others := entry.reactions.total - sum(each.count for each in counts):
@@ -275,10 +266,10 @@ def _reactions(settings: Settings, entry: HistoryEntry) -> str:
     return f"  [{', '.join(parts)}]" if parts else ""
 
 
-def _text(settings: Settings, entry: HistoryEntry) -> str:
+def _text(settings: Settings, entry: library.HistoryEntry) -> str:
     return "<deleted>" if entry.deleted else content(entry.message, hexadecimal=settings.hex)
 
 
-def _preview(settings: Settings, entry: HistoryEntry) -> str:
+def _preview(settings: Settings, entry: library.HistoryEntry) -> str:
     text = f"{entry.message.sender_id or '-'}: {_text(settings, entry)}"
     return text if len(text) <= _PREVIEW_CHARACTERS else f"{text[: _PREVIEW_CHARACTERS - 3]}..."

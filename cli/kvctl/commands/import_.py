@@ -10,10 +10,10 @@ from contextlib import AbstractContextManager
 from dataclasses import asdict, dataclass
 from importlib.util import find_spec
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 import click
 
+from kvctl import library
 from kvctl.arguments.encoding import from_typed
 from kvctl.arguments.options import bad_lines_option, ignore_field_option
 from kvctl.arguments.parameters import BYTES, FILE_THAT_EXISTS, POSITIVE
@@ -29,9 +29,6 @@ from kvctl.printing.progress import bar
 from kvctl.settings import Command, Settings
 from kvraft.api.limits import KEY_TTL_MS_MAX
 from kvraft.tls.files import TlsError, TlsFiles, WatchedFiles
-
-if TYPE_CHECKING:
-    from kvraft.client import Put, SyncClient
 
 TTL_S_MAX = KEY_TTL_MS_MAX // 1_000
 OWNERS_AT_ONCE = 32
@@ -176,14 +173,12 @@ def _open(name: str, options: Options) -> AbstractContextManager[Source]:
     return open_file(name, options)
 
 
-def _store(client: SyncClient | None, batch: _Batch, counts: Counts) -> None:
-    from kvraft.client import Put
-
-    now_s, by_owner = time.time(), defaultdict[str | None, list[Put]](list)
+def _store(client: library.SyncClient | None, batch: _Batch, counts: Counts) -> None:
+    now_s, by_owner = time.time(), defaultdict[str | None, list[library.Put]](list)
     for each in batch.records:
         ttl_s = None if each.deadline_s is None else min(each.deadline_s - now_s, TTL_S_MAX)
         if ttl_s is None or ttl_s >= 0.001:
-            by_owner[each.owner].append(Put(each.key, each.value, ttl_s=ttl_s))
+            by_owner[each.owner].append(library.Put(each.key, each.value, ttl_s=ttl_s))
     if client is not None:
         _write(client, by_owner)
     puts = [put for of_owner in by_owner.values() for put in of_owner]
@@ -195,7 +190,7 @@ def _store(client: SyncClient | None, batch: _Batch, counts: Counts) -> None:
     counts.skipped += batch.skipped
 
 
-def _write(client: SyncClient, by_owner: Mapping[str | None, list[Put]]) -> None:
+def _write(client: library.SyncClient, by_owner: Mapping[str | None, list[library.Put]]) -> None:
     """Writes one atomic batch for each owner. Most owners have few keys, so those run concurrently."""
 
     def write(owner: str | None) -> None:

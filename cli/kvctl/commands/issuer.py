@@ -5,10 +5,11 @@ from __future__ import annotations
 import json
 import time
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import click
 
+from kvctl import library
 from kvctl.arguments.options import ignored_flag
 from kvctl.arguments.parameters import operations_option
 from kvctl.cluster.connection import connect
@@ -20,13 +21,10 @@ from kvctl.settings import Command, Settings
 from kvraft.api import removed, text_files
 from kvraft.api.subjects import user_id_of
 
-if TYPE_CHECKING:
-    from kvraft.client import Issuer, SyncClient
-
 DOWNLOAD_WAIT_S = 12.0
 KEYS_LISTED_MAX = 10
 
-_COLUMNS: Columns[Issuer] = {
+_COLUMNS: Columns[library.Issuer] = {
     "ISSUER": lambda each: each.name,
     "AUDIENCE": lambda each: " ".join((each.audience, *each.additional_audiences)),
     "KEYS": lambda each: _keys_text(_key_ids(each)),
@@ -37,10 +35,12 @@ _COLUMNS: Columns[Issuer] = {
     ),
     "LOGIN TIME": lambda each: each.login_time_claim or "auth_time",
 }
-_REQUIREMENTS: Columns[Issuer] = {"REQUIRED CLAIMS": lambda each: " ".join(each.required_claims) or "-"}
+_REQUIREMENTS: Columns[library.Issuer] = {
+    "REQUIRED CLAIMS": lambda each: " ".join(each.required_claims) or "-"
+}
 
 
-def _key_ids(found: Issuer) -> list[str]:
+def _key_ids(found: library.Issuer) -> list[str]:
     return [key["kid"] for key in json.loads(found.jwks)["keys"]] if found.jwks else []
 
 
@@ -175,7 +175,7 @@ def _read_keys(file: Path) -> str:
     return jwks
 
 
-def _wait_for_keys(client: SyncClient, name: str) -> None:
+def _wait_for_keys(client: library.SyncClient, name: str) -> None:
     deadline_s = time.monotonic() + DOWNLOAD_WAIT_S
     while not any(each.name == name and _key_ids(each) for each in client.auth.get().issuers):
         if time.monotonic() > deadline_s:

@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 import time
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import click
 
+from kvctl import library
 from kvctl.arguments.consistency import consistency_option
 from kvctl.arguments.encoding import to_cell
 from kvctl.arguments.parameters import POSITIVE, TTL
@@ -15,10 +16,7 @@ from kvctl.groups import CommandGroup
 from kvctl.printing.output import Columns, show, show_each
 from kvctl.settings import Command, Settings
 
-if TYPE_CHECKING:
-    from kvraft.client import Consistency, Lease
-
-_COLUMNS: Columns[Lease] = {
+_COLUMNS: Columns[library.Lease] = {
     "ID": lambda each: each.lease_id,
     "TTL": lambda each: each.ttl_s,
     "REMAINING": lambda each: each.remaining_s,
@@ -99,7 +97,7 @@ def revoke(settings: Settings, *, lease_id: int) -> None:
 @click.argument("lease_id", metavar="ID", type=POSITIVE)
 @click.option("--keys", is_flag=True, help="Also print the attached keys, one per line.")
 @consistency_option
-def ttl(settings: Settings, *, lease_id: int, keys: bool, consistency: Consistency) -> None:
+def ttl(settings: Settings, *, lease_id: int, keys: bool, consistency: library.Consistency) -> None:
     """Show the remaining TTL of a lease.
 
     \b
@@ -121,13 +119,13 @@ def ttl(settings: Settings, *, lease_id: int, keys: bool, consistency: Consisten
 
 @lease.command("list", cls=Command)
 @consistency_option
-def list_(settings: Settings, *, consistency: Consistency) -> None:
+def list_(settings: Settings, *, consistency: library.Consistency) -> None:
     """List all leases, ordered by ID.
 
     \b
     kvctl lease list
     """
-    leases: list[Lease] = []
+    leases: list[library.Lease] = []
     with connect(settings) as client:
         token = ""
         while True:

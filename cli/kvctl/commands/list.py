@@ -5,10 +5,10 @@ from __future__ import annotations
 import shutil
 import sys
 from functools import partial
-from typing import TYPE_CHECKING
 
 import click
 
+from kvctl import library
 from kvctl.arguments.consistency import consistency_option
 from kvctl.arguments.encoding import from_typed, to_cell
 from kvctl.arguments.options import owner_option
@@ -16,9 +16,6 @@ from kvctl.arguments.parameters import BYTES, POSITIVE
 from kvctl.cluster.connection import connect
 from kvctl.printing.output import show, show_each
 from kvctl.settings import Command, Settings
-
-if TYPE_CHECKING:
-    from kvraft.client import Consistency, KeyRange, KeyValue
 
 
 @click.command("ls", cls=Command)
@@ -54,7 +51,7 @@ def list_(
     count: bool,
     page_size: int | None,
     page_token: str | None,
-    consistency: Consistency,
+    consistency: library.Consistency,
     owner: str | None,
 ) -> None:
     """List keys and values, optionally by prefix or range.
@@ -111,22 +108,22 @@ def _check_options(*, count: bool, paged: bool, limit: int | None, is_shaped: bo
         raise click.UsageError("--limit cannot be combined with pagination; use --page-size")
 
 
-def _key_range(settings: Settings, prefix: str | None, start: str | None, end: str | None) -> KeyRange:
-    from kvraft.client import KeyRange
-
+def _key_range(
+    settings: Settings, prefix: str | None, start: str | None, end: str | None
+) -> library.KeyRange:
     if prefix is not None and (start is not None or end is not None):
         raise click.UsageError("specify either PREFIX or --start and --end, not both")
     if prefix is not None:
-        return KeyRange.prefix(from_typed(prefix, hexadecimal=settings.hex))
+        return library.KeyRange.prefix(from_typed(prefix, hexadecimal=settings.hex))
     bounds = (from_typed(text or "", hexadecimal=settings.hex) for text in (start, end))
-    return KeyRange(*bounds)
+    return library.KeyRange(*bounds)
 
 
 def _terminal_width() -> int:
     return shutil.get_terminal_size().columns if sys.stdout.isatty() else 0
 
 
-def _line(kv: KeyValue, settings: Settings, *, keys_only: bool, width: int) -> str:
+def _line(kv: library.KeyValue, settings: Settings, *, keys_only: bool, width: int) -> str:
     """Returns the line of a key. `width` is that of the terminal, or 0 without one."""
     line = to_cell(kv.key, hexadecimal=settings.hex)
     if not keys_only:

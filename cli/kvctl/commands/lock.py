@@ -4,19 +4,16 @@ from __future__ import annotations
 
 import math
 from contextlib import AsyncExitStack
-from typing import TYPE_CHECKING
 
 import click
 
+from kvctl import library
 from kvctl.arguments.options import held_ttl_option, wait_option
 from kvctl.cluster.connection import checked, connect_async
 from kvctl.exit_codes import ExitCode
 from kvctl.failure import Failure, exit_at_once, unavailable_error
 from kvctl.process import children, signals
 from kvctl.settings import Command, Settings
-
-if TYPE_CHECKING:
-    from kvraft.client import Lock
 
 _LINGER_S = 0.5
 """A process that exits this soon after the command, such as a `tee` for its output, still has the lock."""
@@ -108,7 +105,9 @@ def lock(
     click.get_current_context().exit(signals.run(run_locked()))
 
 
-async def _acquire_within(limit_s: float, lock: Lock, stack: AsyncExitStack, settings: Settings) -> None:
+async def _acquire_within(
+    limit_s: float, lock: library.Lock, stack: AsyncExitStack, settings: Settings
+) -> None:
     """Enters the lock, or else ends kvctl in time. At a hung node, each call would take a whole --timeout,
     including those that give up the place in the queue. That place then expires with its lease."""
     import asyncio
@@ -131,15 +130,13 @@ async def _acquire_within(limit_s: float, lock: Lock, stack: AsyncExitStack, set
     last_resort.cancel()
 
 
-async def _run(lock: Lock, command: tuple[str, ...], linger_s: float) -> int:
-    from kvraft.client import LeaseLost
-
+async def _run(lock: library.Lock, command: tuple[str, ...], linger_s: float) -> int:
     variables = {"KVRAFT_FENCING_TOKEN": str(lock.fencing_token)}
     outcome = await children.run_async(
         command, variables, remaining_s=lambda: lock.remaining_s, linger_s=linger_s
     )
     if outcome.is_expired:
-        raise LeaseLost(
+        raise library.LeaseLost(
             f"the command was killed, because lease {lock.lease_id} was revoked or was not renewed in time"
         )
     return outcome.exit_code

@@ -4,10 +4,11 @@ from __future__ import annotations
 
 import asyncio
 import time
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import click
 
+from kvctl import library
 from kvctl.cluster.connection import connect_async
 from kvctl.cluster.endpoints import answering, authorized, fencing_alarm
 from kvctl.cluster.log_comparison import Comparison, Difference, compare
@@ -20,10 +21,6 @@ from kvctl.process.signals import run as run_async
 from kvctl.settings import Command, Settings
 from kvctl.sharding.cells import endpoints_of
 from kvraft.api import text_files
-
-if TYPE_CHECKING:
-    from kvraft.client import Client, KvraftError, Status
-
 
 _PAUSE_S = 0.1
 
@@ -107,13 +104,13 @@ async def _verify(settings: Settings, endpoints: str | None, cell_id: int | None
         raise unavailable_error(f"unreachable nodes were not compared: {', '.join(silent)}")
 
 
-def _common_entries(nodes: dict[str, Status]) -> range:
+def _common_entries(nodes: dict[str, library.Status]) -> range:
     """Returns the indexes that all these nodes have applied, and none has compacted."""
     first = max(each.first_log_index for each in nodes.values())
     return range(first, min(each.applied_index for each in nodes.values()) + 1)
 
 
-async def _compare(client: Client, nodes: dict[str, Status]) -> Comparison:
+async def _compare(client: library.Client, nodes: dict[str, library.Status]) -> Comparison:
     entries = _common_entries(nodes)
     first, last = entries.start, entries.stop - 1
     with bar("comparing", lambda: len(entries)) as tell:
@@ -122,7 +119,7 @@ async def _compare(client: Client, nodes: dict[str, Status]) -> Comparison:
         )
 
 
-def _check_alarms(found: dict[str, Status], in_cell: dict[str, Any], *, is_complete: bool) -> None:
+def _check_alarms(found: dict[str, library.Status], in_cell: dict[str, Any], *, is_complete: bool) -> None:
     """Raises Failure if a member is fenced. Equal digests do not rule that out: a digest covers the rows that
     were written, and not those that the disk still has.
 
@@ -145,11 +142,13 @@ def _check_alarms(found: dict[str, Status], in_cell: dict[str, Any], *, is_compl
         refuse(problems, "DIVERGED", members=fenced, **in_cell)
 
 
-def _sorted(answers: dict[str, Status | KvraftError]) -> tuple[dict[str, Status], list[str]]:
+def _sorted(
+    answers: dict[str, library.Status | library.KvraftError],
+) -> tuple[dict[str, library.Status], list[str]]:
     """Returns the endpoints that answer, one for each member, and the others. Raises Failure if there is
     nothing to compare."""
     reachable = answering(answers)
-    found: dict[int, tuple[str, Status]] = {}
+    found: dict[int, tuple[str, library.Status]] = {}
     for endpoint, answer in reachable.items():
         found.setdefault(answer.header.member_id, (endpoint, answer))
     if len(found) < 2:

@@ -5,10 +5,11 @@ from __future__ import annotations
 import io
 import sys
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, cast
+from typing import Any, cast
 
 import click
 
+from kvctl import library
 from kvctl.arguments.consistency import consistency_option
 from kvctl.arguments.encoding import to_cell
 from kvctl.arguments.parameters import SIZE, UINT64_MAX
@@ -21,10 +22,7 @@ from kvctl.process.files import STDIN, STDOUT, name_of
 from kvctl.settings import Command, Settings
 from kvraft.config.values import seconds, size
 
-if TYPE_CHECKING:
-    from kvraft.client import Consistency, Media, MediaFile, SyncClient
-
-_COLUMNS: Columns[MediaFile] = {
+_COLUMNS: Columns[library.MediaFile] = {
     "URI": lambda each: each.ref.uri,
     "BYTES": lambda each: each.ref.size_bytes,
     "TYPE": lambda each: to_cell(each.ref.mime_type),
@@ -94,17 +92,15 @@ def upload(settings: Settings, /, *, user_id: str, file: Path, **options: Any) -
     show(settings, stored, stored.uri)
 
 
-def upload_file(client: SyncClient, user_id: str, file: Path, **options: Any) -> Media:
+def upload_file(client: library.SyncClient, user_id: str, file: Path, **options: Any) -> library.Media:
     """Uploads a file, or stdin, with a progress bar."""
-    from kvraft.client import InvalidArgument
-
     source = io.BufferedReader(cast(io.RawIOBase, sys.stdin.buffer)) if file == STDIN else file
     if not isinstance(source, Path) and not source.peek(1):  # usually because its producer has failed
         raise click.UsageError("stdin is empty")
     with checked(), transfer_bar("uploading") as progress:
         try:
             return client.media.upload(user_id, source, progress=progress, **options)
-        except InvalidArgument as error:
+        except library.InvalidArgument as error:
             if error.reason == "MEDIA_TOO_LARGE":
                 error.add_note(f"{name_of(file)} was not uploaded.")
             raise
@@ -148,7 +144,7 @@ def download(
 @click.argument("uri")
 @_VIEWER
 @consistency_option
-def info(settings: Settings, *, uri: str, viewer_id: str, consistency: Consistency) -> None:
+def info(settings: Settings, *, uri: str, viewer_id: str, consistency: library.Consistency) -> None:
     """Show a file's metadata.
 
     Exits with code 1 if the file does not exist or may not be read.
@@ -177,7 +173,7 @@ def info(settings: Settings, *, uri: str, viewer_id: str, consistency: Consisten
 @click.argument("user_id", metavar="USER")
 @click.option("--usage", is_flag=True, help="Print only the user's usage and quota.")
 @consistency_option
-def list_(settings: Settings, *, user_id: str, usage: bool, consistency: Consistency) -> None:
+def list_(settings: Settings, *, user_id: str, usage: bool, consistency: library.Consistency) -> None:
     """List a user's files, ordered by ID.
 
     \b

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import shlex
 from collections.abc import Sequence
-from typing import TYPE_CHECKING
 
 import click
 
+from kvctl import library
 from kvctl.cluster.connection import PROBE_S, connect
 from kvctl.cluster.endpoints import answering
 from kvctl.cluster.member_names import MEMBER, describe, find_member
@@ -16,11 +16,8 @@ from kvctl.printing.output import Columns, Table, show, show_each
 from kvctl.settings import Command, Settings
 from kvctl.sharding.unlisted import statuses_at, warn_of_missing
 
-if TYPE_CHECKING:
-    from kvraft.client import Header, Member, Status, SyncClient
 
-
-def _votes(member: Member) -> str:
+def _votes(member: library.Member) -> str:
     if not member.learner:
         return "yes"
     if not member.incarnation:
@@ -28,7 +25,7 @@ def _votes(member: Member) -> str:
     return "standby" if member.standby else "catching up"
 
 
-_COLUMNS: Columns[Member] = {
+_COLUMNS: Columns[library.Member] = {
     "ID": lambda each: each.id,
     "VOTER": _votes,
     "CLIENT ADDRESS": lambda each: each.client_address,
@@ -95,7 +92,7 @@ def list_(settings: Settings) -> None:
     show_each(settings, _members(settings, _most_current(statuses)), _COLUMNS)
 
 
-def _members(settings: Settings, known: Status) -> Sequence[Member]:
+def _members(settings: Settings, known: library.Status) -> Sequence[library.Member]:
     """Returns the leader's list if it responds, because a follower's may be outdated."""
     leaders = {known.header.leader_id} - {known.header.member_id}
     further = statuses_at(
@@ -106,14 +103,14 @@ def _members(settings: Settings, known: Status) -> Sequence[Member]:
     return _most_current([known, *answering(further).values()]).members
 
 
-def _id_of(settings: Settings, client: SyncClient, given: int | str) -> int:
+def _id_of(settings: Settings, client: library.SyncClient, given: int | str) -> int:
     """Raises Failure unless a host or address identifies one member."""
     return (
         given if isinstance(given, int) else find_member(_members(settings, client.cluster.status()), given)
     )
 
 
-def _most_current(statuses: list[Status]) -> Status:
+def _most_current(statuses: list[library.Status]) -> library.Status:
     return max(statuses, key=lambda each: (each.header.term, each.header.leader_id == each.header.member_id))
 
 
@@ -241,13 +238,11 @@ def lead(settings: Settings, *, given: int | str | None) -> None:
     kvctl member lead 3
     """
     with connect(settings) as client:
-        from kvraft.client import OutcomeUnknown
-
         member_id = _id_of(settings, client, given or 0)
         before = None if member_id else _header_with_leader(client)
         try:
             header = client.cluster.transfer_leadership(member_id)
-        except OutcomeUnknown as error:  # the call usually times out before the node gives up
+        except library.OutcomeUnknown as error:  # the call usually times out before the node gives up
             # On slow disks, a transfer outlasts every attempt that waits for it.
             after = _header_with_leader(client)
             if not after or (after.leader_id == before.leader_id if before else after.leader_id != member_id):
@@ -257,12 +252,10 @@ def lead(settings: Settings, *, given: int | str | None) -> None:
     show(settings, {"header": header}, f"node {header.leader_id} is the leader")
 
 
-def _header_with_leader(client: SyncClient) -> Header | None:
+def _header_with_leader(client: library.SyncClient) -> library.Header | None:
     """Returns the header of a node's status, if one responds promptly and knows a leader."""
-    from kvraft.client import KvraftError
-
     try:
         header = client.with_timeout(PROBE_S).cluster.status().header
-    except KvraftError:
+    except library.KvraftError:
         return None
     return header if header.leader_id else None

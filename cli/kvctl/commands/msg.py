@@ -6,10 +6,10 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from dataclasses import asdict
 from functools import partial
-from typing import TYPE_CHECKING
 
 import click
 
+from kvctl import library
 from kvctl.arguments.consistency import consistency_option
 from kvctl.arguments.options import device_arguments, ignored_flag, wait_option
 from kvctl.arguments.parameters import POSITIVE, REVISION
@@ -28,10 +28,7 @@ from kvctl.settings import Command, Settings
 from kvctl.sharding.cells import fail_if_incomplete, reachable_pages
 from kvraft.api import removed
 
-if TYPE_CHECKING:
-    from kvraft.client import Consistency, Queue
-
-_QUEUES: Columns[Queue] = {
+_QUEUES: Columns[library.Queue] = {
     "USER": lambda each: each.user_id,
     "DEVICE": lambda each: each.device_id,
     "PENDING": lambda each: each.live,
@@ -52,11 +49,9 @@ _EPOCH = click.option(
 @contextmanager
 def _needing_epoch(epoch: int) -> Iterator[None]:
     """Explains a missing epoch in terms of kvctl's options."""
-    from kvraft.client import Aborted
-
     try:
         yield
-    except Aborted as error:
+    except library.Aborted as error:
         if epoch or error.reason != "SESSION_SUPERSEDED":
             raise
         problem = "the device has an open session; pass its epoch with --epoch (see 'kvctl session get')"
@@ -202,7 +197,7 @@ def nack(
 @msg.command(cls=Command)
 @device_arguments
 @consistency_option
-def queue(settings: Settings, *, user_id: str, device_id: str, consistency: Consistency) -> None:
+def queue(settings: Settings, *, user_id: str, device_id: str, consistency: library.Consistency) -> None:
     """Show the counters of a device's queue.
 
     next_seq - 1 = live + acked + expired + collapsed + dead + purged + skipped
@@ -221,7 +216,7 @@ def queue(settings: Settings, *, user_id: str, device_id: str, consistency: Cons
 @click.argument("user_id", metavar="[USER]", default="")
 @click.option("--nonempty", is_flag=True, help="List only queues that are not empty.")
 @consistency_option
-def queues(settings: Settings, *, user_id: str, nonempty: bool, consistency: Consistency) -> None:
+def queues(settings: Settings, *, user_id: str, nonempty: bool, consistency: library.Consistency) -> None:
     """List the queues of one user or of all users.
 
     \b

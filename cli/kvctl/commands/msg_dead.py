@@ -2,10 +2,9 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
-
 import click
 
+from kvctl import library
 from kvctl.arguments.consistency import consistency_option
 from kvctl.arguments.options import device_arguments
 from kvctl.arguments.parameters import POSITIVE
@@ -14,9 +13,6 @@ from kvctl.groups import CommandGroup
 from kvctl.printing.messages import content
 from kvctl.printing.output import Columns, show, show_each
 from kvctl.settings import Command, Settings
-
-if TYPE_CHECKING:
-    from kvraft.client import Consistency, DeadLetter
 
 
 @click.group(cls=CommandGroup)
@@ -34,7 +30,7 @@ def dead() -> None:
 @dead.command("list", cls=Command)
 @device_arguments
 @consistency_option
-def list_(settings: Settings, *, user_id: str, device_id: str, consistency: Consistency) -> None:
+def list_(settings: Settings, *, user_id: str, device_id: str, consistency: library.Consistency) -> None:
     """List a device's dead letters, oldest first.
 
     \b
@@ -42,7 +38,7 @@ def list_(settings: Settings, *, user_id: str, device_id: str, consistency: Cons
     """
     with connect(settings) as client:
         letters = list(client.messages.all_dead_letters(user_id, device_id, consistency=consistency))
-    columns: Columns[DeadLetter] = {
+    columns: Columns[library.DeadLetter] = {
         "NUMBER": lambda letter: letter.seq,
         "SENDER": lambda letter: letter.message.sender_id,
         "ATTEMPTS": lambda letter: letter.attempts,

@@ -5,10 +5,10 @@ from __future__ import annotations
 import sys
 from collections.abc import Iterator
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 import click
 
+from kvctl import library
 from kvctl.cluster.connection import connect
 from kvctl.import_export.message_lines import render
 from kvctl.input_output import OUTPUT
@@ -16,9 +16,6 @@ from kvctl.printing.output import print_note
 from kvctl.printing.progress import bar
 from kvctl.process.files import STDOUT, open_output
 from kvctl.settings import Command, Settings
-
-if TYPE_CHECKING:
-    from kvraft.client import Queue, SyncClient
 
 _PULLED = 256
 
@@ -65,7 +62,7 @@ def export(settings: Settings, *, user_id: str, device_id: str, file: Path | Non
         print_note(f"{count:,} messages of {queues:,} queues")
 
 
-def _lines(client: SyncClient, queue: Queue) -> Iterator[bytes]:
+def _lines(client: library.SyncClient, queue: library.Queue) -> Iterator[bytes]:
     after_seq = 0
     while True:
         pulled = client.messages.pull(

@@ -2,19 +2,15 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
-
 import click
 
+from kvctl import library
 from kvctl.cluster.connection import connect
 from kvctl.exit_codes import ExitCode
 from kvctl.printing.output import Columns, Table, show
 from kvctl.settings import Command, Settings
 
-if TYPE_CHECKING:
-    from kvraft.client import DeviceOutcome
-
-_DEVICES: Columns[DeviceOutcome] = {
+_DEVICES: Columns[library.DeviceOutcome] = {
     "DEVICE": lambda each: each.device_id,
     "OUTCOME": lambda each: each.outcome,
     "TIME": lambda each: each.time,

@@ -6,10 +6,11 @@ import hashlib
 import secrets
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import click
 
+from kvctl import library
 from kvctl.arguments.options import actor_option
 from kvctl.arguments.parameters import BYTES, REVISION, TEXT, TTL
 from kvctl.cluster.connection import connect
@@ -20,9 +21,6 @@ from kvctl.process.files import STDIN, read_input
 from kvctl.settings import Command, Settings
 from kvraft.api.limits import PAYLOAD_BYTES_MAX
 from kvraft.config.values import seconds
-
-if TYPE_CHECKING:
-    from kvraft.client import SendResult
 
 TYPES = ("text", "voice", "video", "image", "location", "opaque")
 _KINDS = {"image": "image", "audio": "voice", "video": "video"}
@@ -158,9 +156,7 @@ def send(
     options |= _destination(destination, group=group) | _payloads(settings, text, device_payloads)
     message_id = message_id or secrets.token_hex(16)
     with connect(settings) as client:
-        from kvraft.client import ContentType, KvraftError, Media
-
-        attached = None if media is None else Media(uri=media)
+        attached = None if media is None else library.Media(uri=media)
         if file is not None:
             # A retry with the same --id must attach the same URI, or it would be another message.
             media_id = hashlib.sha256(f"{group}\0{destination}\0{message_id}".encode()).hexdigest()[:32]
@@ -168,14 +164,14 @@ def send(
             kind = kind or _KINDS.get(attached.mime_type.partition("/")[0], "opaque")
         try:
             sent = client.messages.send(
-                content_type=ContentType(kind or "text"),
+                content_type=library.ContentType(kind or "text"),
                 media=attached,
                 message_id=message_id,
                 deliver_time=None if delay_s is None else datetime.now(UTC) + timedelta(seconds=delay_s),
                 for_service=True,
                 **options,
             )
-        except KvraftError as error:
+        except library.KvraftError as error:
             if error.applied == "unknown":
                 error.add_note(
                     f"Retry with --id {message_id}; the message is deduplicated if it was already accepted."
@@ -268,7 +264,7 @@ def _payloads(settings: Settings, text: str | None, device_payloads: DevicePaylo
     }
 
 
-def _show_sent(settings: Settings, sent: SendResult) -> None:
+def _show_sent(settings: Settings, sent: library.SendResult) -> None:
     again = " (duplicate)" if sent.duplicate else ""
     count, results = sent.queued_devices or 0, sent.device_results or ()
     full = [f"{each.user_id}/{each.device_id}" for each in results if each.queue_full]

@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 from dataclasses import asdict, astuple
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import click
 
+from kvctl import library
 from kvctl.cluster.connection import connect
 from kvctl.exit_codes import ExitCode
 from kvctl.failure import Failure, confirm
@@ -15,9 +16,6 @@ from kvctl.printing.output import show
 from kvctl.settings import Command, Settings
 from kvctl.sharding.cells import each_cell
 from kvraft.api.units import size_text
-
-if TYPE_CHECKING:
-    from kvraft.client import LifetimePolicyPreview, SyncClient
 
 
 @click.group(cls=CommandGroup)
@@ -60,8 +58,6 @@ def set_(settings: Settings, *, name: str, no_quotas: bool, dry_run: bool, yes: 
     kvctl policy set standard --yes
     kvctl policy set legacy --no-quotas
     """
-    from kvraft.client import LifetimePolicy
-
     with connect(settings) as client:
         current = client.admin.lifetime_policy().policy.value
         is_deleting = (current, name) == ("legacy", "standard")
@@ -80,7 +76,7 @@ def set_(settings: Settings, *, name: str, no_quotas: bool, dry_run: bool, yes: 
                     exit_code=ExitCode.USAGE,
                     reason="NOT_CONFIRMED",
                 )
-        client.admin.update_lifetime_policy(LifetimePolicy(name))
+        client.admin.update_lifetime_policy(library.LifetimePolicy(name))
         if no_quotas:
             zeros: dict[str, Any] = dict.fromkeys(asdict(client.admin.quotas().quotas), 0)
             client.admin.update_quotas(**zeros)
@@ -100,14 +96,12 @@ def _confirms() -> bool:
         raise
 
 
-def _preview(settings: Settings, client: SyncClient) -> LifetimePolicyPreview:
-    from kvraft.client import LifetimePolicyPreview
-
+def _preview(settings: Settings, client: library.SyncClient) -> library.LifetimePolicyPreview:
     cells = [astuple(own.admin.preview_lifetime_policy()) for _, own in each_cell(settings, client)]
-    return LifetimePolicyPreview(*map(sum, zip(*cells, strict=True)))
+    return library.LifetimePolicyPreview(*map(sum, zip(*cells, strict=True)))
 
 
-def _summary(preview: LifetimePolicyPreview) -> str:
+def _summary(preview: library.LifetimePolicyPreview) -> str:
     return (
         "The standard policy deletes:\n"
         f"  dead letters whose message has expired: {preview.expired_dead_letters:,}\n"

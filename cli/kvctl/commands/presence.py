@@ -2,20 +2,16 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
-
 import click
 
+from kvctl import library
 from kvctl.arguments.consistency import consistency_option
 from kvctl.arguments.encoding import to_cell
 from kvctl.cluster.connection import connect
 from kvctl.printing.output import Columns, Table, show
 from kvctl.settings import Command, Settings
 
-if TYPE_CHECKING:
-    from kvraft.client import Consistency, Presence
-
-_COLUMNS: Columns[Presence] = {
+_COLUMNS: Columns[library.Presence] = {
     "USER": lambda each: to_cell(each.user_id),
     "PRESENCE": lambda each: "unavailable" if each.unavailable else "online" if each.online else "offline",
     "LAST SEEN": lambda each: each.last_seen_day,
@@ -35,7 +31,7 @@ def presence(
     user_ids: tuple[str, ...],
     viewer_id: str,
     watch: bool,
-    consistency: Consistency,
+    consistency: library.Consistency,
 ) -> None:
     """Show the online status of up to 100 users.
 
@@ -55,10 +51,10 @@ def presence(
     show(settings, found, Table(_COLUMNS, found.presences))
 
 
-def _watch(settings: Settings, viewer_id: str, user_ids: tuple[str, ...], consistency: Consistency) -> None:
-    from kvraft.client import LINEARIZABLE
-
-    if consistency != LINEARIZABLE:
+def _watch(
+    settings: Settings, viewer_id: str, user_ids: tuple[str, ...], consistency: library.Consistency
+) -> None:
+    if consistency != library.LINEARIZABLE:
         raise click.UsageError("--watch cannot be used with --consistency")
     with connect(settings) as client, client.sessions.watch_presence(viewer_id, user_ids) as watch:
         # Named, so that `with` closes it: a signal during its finalizer would print a traceback.

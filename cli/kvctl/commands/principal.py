@@ -2,20 +2,16 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
-
 import click
 
+from kvctl import library
 from kvctl.arguments.parameters import operations_option
 from kvctl.cluster.connection import connect
 from kvctl.groups import CommandGroup
 from kvctl.printing.output import Columns, show, show_each
 from kvctl.settings import Command, Settings
 
-if TYPE_CHECKING:
-    from kvraft.client import Principal
-
-_COLUMNS: Columns[Principal] = {
+_COLUMNS: Columns[library.Principal] = {
     "PRINCIPAL": lambda each: each.name,
     "ROLES": lambda each: " ".join(each.roles),
     "OPERATIONS/S": lambda each: each.operations_per_second or "any",
@@ -66,8 +62,6 @@ def set_(
     \b
     kvctl principal set chat-service service
     """
-    from kvraft.client import KEEP
-
     if roles and no_roles:
         raise click.UsageError("specify either ROLE... or --no-roles")
     with connect(settings) as client:
@@ -75,7 +69,7 @@ def set_(
             roles = next((each.roles for each in client.auth.get().principals if each.name == name), ())
             if roles and operations_per_second is None:
                 raise click.UsageError(f"{name} has roles; specify ROLE..., --no-roles or a rate limit")
-        rate = KEEP if operations_per_second is None else operations_per_second
+        rate = library.KEEP if operations_per_second is None else operations_per_second
         header = client.auth.update_principal(name, roles, operations_per_second=rate)
     show(settings, header, f"{name}: {' '.join(roles) or 'no roles'}")
 

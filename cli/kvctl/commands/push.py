@@ -2,10 +2,9 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
-
 import click
 
+from kvctl import library
 from kvctl.arguments.consistency import consistency_option
 from kvctl.arguments.encoding import to_cell
 from kvctl.arguments.feed_leases import lease_options
@@ -19,10 +18,7 @@ from kvctl.settings import Command, Settings
 from kvraft.api.limits import PUSH_ENTRIES_MAX, PUSH_LEASE_S_MAX
 from kvraft.config.values import seconds
 
-if TYPE_CHECKING:
-    from kvraft.client import Consistency, PushEntry, PushToken
-
-_TOKENS: Columns[PushToken] = {
+_TOKENS: Columns[library.PushToken] = {
     "DEVICE": lambda each: to_cell(each.device_id),
     "PENDING": lambda each: each.pending,
     "PROVIDER": lambda each: to_cell(each.provider),
@@ -34,7 +30,7 @@ _TOKENS: Columns[PushToken] = {
     "OUTCOME": lambda each: each.last_outcome,
     "ALERTED": lambda each: each.last_alerted,
 }
-_ENTRIES: Columns[PushEntry] = {
+_ENTRIES: Columns[library.PushEntry] = {
     "USER": lambda each: to_cell(each.user_id),
     "DEVICE": lambda each: to_cell(each.device_id),
     "LEASE": lambda each: each.lease_revision,
@@ -82,10 +78,10 @@ def set_(settings: Settings, *, user_id: str, device_id: str, token: str, provid
     \b
     kvctl push set bob phone 740f4707bebcf74f --provider apns
     """
-    from kvraft.client import PushTokenKind
-
     with connect(settings) as client:
-        result = client.push.set_token(user_id, device_id, token, provider=provider, kind=PushTokenKind(kind))
+        result = client.push.set_token(
+            user_id, device_id, token, provider=provider, kind=library.PushTokenKind(kind)
+        )
     show(settings, result, "token set")
 
 
@@ -93,7 +89,7 @@ def set_(settings: Settings, *, user_id: str, device_id: str, token: str, provid
 @click.argument("user_id", metavar="USER")
 @click.argument("device_id", metavar="[DEVICE]", default="")
 @consistency_option
-def list_(settings: Settings, *, user_id: str, device_id: str, consistency: Consistency) -> None:
+def list_(settings: Settings, *, user_id: str, device_id: str, consistency: library.Consistency) -> None:
     """List the push tokens of a user's devices.
 
     PENDING marks a device that has an entry in the feed. STATE is online (not notified), idle (nothing new),
@@ -121,10 +117,10 @@ def rm(settings: Settings, *, user_id: str, device_id: str, kind: str | None) ->
     \b
     kvctl push rm bob phone
     """
-    from kvraft.client import PushTokenKind
-
     with connect(settings) as client:
-        result = client.push.delete_token(user_id, device_id, kind=PushTokenKind(kind) if kind else None)
+        result = client.push.delete_token(
+            user_id, device_id, kind=library.PushTokenKind(kind) if kind else None
+        )
     show(settings, result, "deleted" if result.deleted else "the device has no token")
 
 
@@ -181,14 +177,14 @@ def ack(
     kvctl push ack bob phone 42
     kvctl push ack bob phone 42 --outcome retry --delay 60
     """
-    from kvraft.client import PushOutcome, PushResult, PushTokenKind
-
-    if delay_s and outcome != PushOutcome.RETRY:
+    if delay_s and outcome != library.PushOutcome.RETRY:
         raise click.UsageError("--delay needs --outcome retry")
-    if kind and outcome != PushOutcome.TOKEN_INVALID:
+    if kind and outcome != library.PushOutcome.TOKEN_INVALID:
         raise click.UsageError("--kind needs --outcome token-invalid")
-    token_kind = PushTokenKind(kind or "alert")
-    result = PushResult(user_id, device_id, lease_revision, PushOutcome(outcome), delay_s, token_kind)
+    token_kind = library.PushTokenKind(kind or "alert")
+    result = library.PushResult(
+        user_id, device_id, lease_revision, library.PushOutcome(outcome), delay_s, token_kind
+    )
     with connect(settings) as client:
         done = client.push.acknowledge([result])
     show(settings, done, "acknowledged" if done.acknowledged else "no such lease; it may have expired")

@@ -5,10 +5,11 @@ from __future__ import annotations
 import math
 from collections.abc import Iterator
 from dataclasses import asdict, astuple
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import click
 
+from kvctl import library
 from kvctl.arguments.parameters import SIZE
 from kvctl.arguments.retention import RetentionChange, describe, retention_options
 from kvctl.cluster.connection import connect
@@ -26,9 +27,6 @@ from kvraft.api.limits import (
 )
 from kvraft.api.units import duration_text, size_text
 from kvraft.config.values import seconds
-
-if TYPE_CHECKING:
-    from kvraft.client import Quotas, QuotasResult, Retention, UpdateQuotasResult
 
 _NAMES = {
     "queue_share_percent": "queue-share",
@@ -168,7 +166,7 @@ def set_(
     show(settings, updated, _table(updated.quotas, found.defaults), *_policies(updated))
 
 
-def _questions(current: QuotasResult, changes: dict[str, Any]) -> Iterator[str]:
+def _questions(current: library.QuotasResult, changes: dict[str, Any]) -> Iterator[str]:
     """Yields a question for each change that can delete data or refuse messages."""
     lowered = " or ".join(
         f"{size_text(size)} per {name.partition('_')[0]}"
@@ -186,12 +184,12 @@ def _questions(current: QuotasResult, changes: dict[str, Any]) -> Iterator[str]:
         yield f"Prune the queues of devices that are away for only {duration_text(after_s)}?"
 
 
-def _is_shorter(retention: Retention, current: QuotasResult) -> bool:
+def _is_shorter(retention: library.Retention, current: library.QuotasResult) -> bool:
     pairs = zip(astuple(retention), astuple(current.history_retention), strict=True)
     return any((new or math.inf) < (old or math.inf) for new, old in pairs)
 
 
-def _policies(result: QuotasResult | UpdateQuotasResult) -> Iterator[str]:
+def _policies(result: library.QuotasResult | library.UpdateQuotasResult) -> Iterator[str]:
     if result.history_retention.max_age_s or result.history_retention.max_messages:
         yield f"the default retention of history is {describe(result.history_retention)}"
     if result.backlog_jobs not in (0, BACKLOG_JOBS_DEFAULT):
@@ -204,7 +202,7 @@ def _policies(result: QuotasResult | UpdateQuotasResult) -> Iterator[str]:
         yield f"a device that synchronizes is absent after {duration_text(result.absent_after_s)}"
 
 
-def _table(quotas: Quotas, defaults: Quotas) -> Table[str]:
+def _table(quotas: library.Quotas, defaults: library.Quotas) -> Table[str]:
     columns: Columns[str] = {
         "QUOTA": _NAMES.get,
         "LIMIT": lambda name: _limit(quotas, name),
@@ -213,7 +211,7 @@ def _table(quotas: Quotas, defaults: Quotas) -> Table[str]:
     return Table(columns, _NAMES)
 
 
-def _limit(quotas: Quotas, name: str) -> str:
+def _limit(quotas: library.Quotas, name: str) -> str:
     if not (value := getattr(quotas, name)):
         return "none"
     return size_text(value) if name.endswith("_bytes") else f"{value}%"

@@ -2,20 +2,16 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
-
 import click
 
+from kvctl import library
 from kvctl.arguments.grants import GRANT
 from kvctl.cluster.connection import connect
 from kvctl.groups import CommandGroup
 from kvctl.printing.output import Columns, show, show_each
 from kvctl.settings import Command, Settings
 
-if TYPE_CHECKING:
-    from kvraft.client import AuthRole, Grant
-
-_COLUMNS: Columns[AuthRole] = {
+_COLUMNS: Columns[library.AuthRole] = {
     "ROLE": lambda each: each.name,
     "GRANTS": lambda each: " ".join(map(str, each.grants)),
 }
@@ -51,7 +47,7 @@ def list_(settings: Settings) -> None:
 @role.command("set", cls=Command)
 @click.argument("name")
 @click.argument("grants", metavar="GRANT...", nargs=-1, required=True, type=GRANT)
-def set_(settings: Settings, *, name: str, grants: tuple[Grant, ...]) -> None:
+def set_(settings: Settings, *, name: str, grants: tuple[library.Grant, ...]) -> None:
     """Create a role or replace all its grants.
 
     See 'kvctl role --help' for the grant syntax.

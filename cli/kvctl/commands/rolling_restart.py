@@ -6,10 +6,10 @@ import asyncio
 import shlex
 import time
 from collections.abc import Mapping, Sequence
-from typing import TYPE_CHECKING
 
 import click
 
+from kvctl import library
 from kvctl.cluster.connection import connect_async
 from kvctl.cluster.endpoints import answering, authorized, of_member
 from kvctl.cluster.log_comparison import compare
@@ -21,9 +21,6 @@ from kvctl.process.signals import run as run_async
 from kvctl.settings import Command, Settings
 from kvraft.api import upgrades
 from kvraft.config.values import seconds
-
-if TYPE_CHECKING:
-    from kvraft.client import Client, KvraftError, Status
 
 _LOOK_S = 0.25
 _COMPARED = 1_000
@@ -98,7 +95,7 @@ async def _restart_all(settings: Settings, command: Sequence[str], pause_s: floa
                 await _healthy(client, 0)
 
 
-def _order(found: Mapping[str, Status]) -> list[int]:
+def _order(found: Mapping[str, library.Status]) -> list[int]:
     """Returns the members as they are to be restarted: who leads is the last."""
     members = {
         each.header.member_id: each.header.member_id == each.header.leader_id for each in found.values()
@@ -121,15 +118,15 @@ async def _run(command: Sequence[str], member_id: int, address: str) -> None:
         )
 
 
-async def _restarted(client: Client, address: str, began_s: float, patience_s: float) -> Status:
+async def _restarted(
+    client: library.Client, address: str, began_s: float, patience_s: float
+) -> library.Status:
     """Waits until the node at `address` answers as one that has begun since."""
-    from kvraft.client import KvraftError
-
     while True:
         passed_s = time.monotonic() - began_s
         try:
             status = await client.cluster.status(address)
-        except KvraftError as error:
+        except library.KvraftError as error:
             missing = str(error)
         else:
             if status.uptime_ms < 1000 * passed_s:
@@ -142,7 +139,7 @@ async def _restarted(client: Client, address: str, began_s: float, patience_s: f
         await asyncio.sleep(_LOOK_S)
 
 
-async def _healthy(client: Client, patience_s: float) -> Mapping[str, Status]:
+async def _healthy(client: library.Client, patience_s: float) -> Mapping[str, library.Status]:
     """Waits until nothing is wrong with any node, and returns what they say. Raises Failure with what is."""
     until_s = time.monotonic() + patience_s
     while True:
@@ -156,7 +153,9 @@ async def _healthy(client: Client, patience_s: float) -> Mapping[str, Status]:
         await asyncio.sleep(_LOOK_S)
 
 
-def _wrong(answers: Mapping[str, Status | KvraftError], found: Mapping[str, Status]) -> str | None:
+def _wrong(
+    answers: Mapping[str, library.Status | library.KvraftError], found: Mapping[str, library.Status]
+) -> str | None:
     """Returns what is wrong with the first node with which something is."""
     silent = [endpoint for endpoint in answers if endpoint not in found]
     if silent:
@@ -178,7 +177,7 @@ def _wrong(answers: Mapping[str, Status | KvraftError], found: Mapping[str, Stat
     return None
 
 
-async def _compare(client: Client) -> None:
+async def _compare(client: library.Client) -> None:
     """Raises Failure if a node holds something else than the others."""
     found = answering(await client.cluster.status_of_all())
     last = min(each.applied_index for each in found.values())

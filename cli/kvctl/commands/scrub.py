@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 from contextlib import suppress
-from typing import TYPE_CHECKING
 
 import click
 
+from kvctl import library
 from kvctl.arguments.parameters import POSITIVE
 from kvctl.cluster.connection import PROBE_S, connect
 from kvctl.cluster.endpoints import answering, authorized, fencing_alarm
@@ -17,9 +17,6 @@ from kvctl.printing.progress import bar
 from kvctl.settings import Command, Settings
 from kvctl.sharding.cells import cell_option, cells_of, map_if_available, selected, without_other_cells
 from kvctl.sharding.unlisted import statuses_at, unlisted
-
-if TYPE_CHECKING:
-    from kvraft.client import Status
 
 
 @click.command(cls=Command)
@@ -76,19 +73,17 @@ def scrub(settings: Settings, *, member_id: int | None, cell_id: int | None) -> 
         raise unavailable_error(f"these nodes were not scanned: {', '.join(missing)}")
 
 
-def _scan(settings: Settings, name: str, endpoint: str, status: Status) -> tuple[int, str]:
+def _scan(settings: Settings, name: str, endpoint: str, status: library.Status) -> tuple[int, str]:
     """Returns the number of rows of a sound node, or the alarm of a fenced one. Raises Failure."""
-    from kvraft.client import KvraftError
-
     if problem := fencing_alarm(status):
         return 0, problem
     address = None if endpoint == settings.endpoints else endpoint
     with connect(settings, endpoints=address) as client, bar(f"scanning {name}", lambda: 1.0) as tell:
         try:
             return client.cluster.scan_state(on_progress=lambda share: tell(share, "")), ""
-        except KvraftError as error:
+        except library.KvraftError as error:
             if error.reason == "DIVERGED":
-                with suppress(KvraftError):  # the error also names the damage
+                with suppress(library.KvraftError):  # the error also names the damage
                     problem = fencing_alarm(client.with_timeout(PROBE_S).cluster.status())
                 return 0, problem or str(error)
             raise

@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 from functools import partial
-from typing import TYPE_CHECKING
 
 import click
 
+from kvctl import library
 from kvctl.arguments.consistency import consistency_option
 from kvctl.arguments.encoding import to_cell
 from kvctl.arguments.options import device_arguments, ignored_flag, lease_id_option
@@ -20,10 +20,7 @@ from kvctl.settings import Command, Settings
 from kvctl.sharding.cells import fail_if_incomplete, reachable_pages
 from kvraft.api import removed
 
-if TYPE_CHECKING:
-    from kvraft.client import Consistency, Session, SessionEvent
-
-_COLUMNS: Columns[Session] = {
+_COLUMNS: Columns[library.Session] = {
     "USER": lambda each: to_cell(each.user_id),
     "DEVICE": lambda each: to_cell(each.device_id),
     "EPOCH": lambda each: each.epoch,
@@ -87,15 +84,13 @@ def open_(
     \b
     kvctl session open alice phone --lease 1234 --gateway 10.0.0.7:443
     """
-    from kvraft.client import OpenMode
-
     with connect(settings) as client:
         opened = client.sessions.open(
             user_id,
             device_id,
             lease_id,
             gateway_address=gateway_address,
-            mode=OpenMode.FAIL_IF_OPEN if fail_if_open else OpenMode.TAKE_OVER,
+            mode=library.OpenMode.FAIL_IF_OPEN if fail_if_open else library.OpenMode.TAKE_OVER,
             info=typed_value(info, hexadecimal=settings.hex),
         )
     show(settings, opened, str(opened.session.epoch))
@@ -143,7 +138,7 @@ def revoke(settings: Settings, *, user_id: str, device_id: str) -> None:
 @session.command(cls=Command)
 @device_arguments
 @consistency_option
-def get(settings: Settings, *, user_id: str, device_id: str, consistency: Consistency) -> None:
+def get(settings: Settings, *, user_id: str, device_id: str, consistency: library.Consistency) -> None:
     """Show a device's session.
 
     Exits with code 1 if the device has no session.
@@ -160,7 +155,9 @@ def get(settings: Settings, *, user_id: str, device_id: str, consistency: Consis
 @click.argument("user_id", metavar="[USER]", default="")
 @lease_id_option(help="List the sessions of this lease instead of a user's.")
 @consistency_option
-def list_(settings: Settings, *, user_id: str, lease_id: int | None, consistency: Consistency) -> None:
+def list_(
+    settings: Settings, *, user_id: str, lease_id: int | None, consistency: library.Consistency
+) -> None:
     """List the sessions of a user or a lease.
 
     \b
@@ -213,7 +210,7 @@ def watch(
             show(settings, answer, _line(event))
 
 
-def _line(event: SessionEvent) -> str:
+def _line(event: library.SessionEvent) -> str:
     session = event.session
     texts = (session.user_id, session.device_id, str(session.epoch), session.gateway_address)
     return "\t".join([str(event.revision), event.kind, *map(to_cell, texts)])

@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 from datetime import datetime
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import click
 
+from kvctl import library
 from kvctl.arguments.consistency import consistency_option
 from kvctl.arguments.conversations import INDEFINITELY, conversation_arguments, device_option, settings_text
 from kvctl.arguments.encoding import to_cell
@@ -19,10 +20,7 @@ from kvctl.printing.output import Columns, show, show_each
 from kvctl.process.signals import run as run_async
 from kvctl.settings import Command, Settings
 
-if TYPE_CHECKING:
-    from kvraft.client import Consistency, ConversationSettingsItem, SettingsResult
-
-_CONVERSATIONS: Columns[ConversationSettingsItem] = {
+_CONVERSATIONS: Columns[library.ConversationSettingsItem] = {
     "PEER": lambda each: to_cell(each.peer_id),
     "GROUP": lambda each: to_cell(each.group_id),
     "SETTINGS": lambda each: settings_text(each.settings),
@@ -44,7 +42,7 @@ def user_settings() -> None:
 @user_settings.command("show", cls=Command)
 @click.argument("user_id", metavar="USER")
 @consistency_option
-def show_(settings: Settings, *, user_id: str, consistency: Consistency) -> None:
+def show_(settings: Settings, *, user_id: str, consistency: library.Consistency) -> None:
     """Show a user's settings.
 
     Exits with code 1 if the user does not exist.
@@ -77,8 +75,6 @@ def set_(
     \b
     kvctl settings set alice --presence contacts --history-max-age 2592000
     """
-    from kvraft.client import KEEP, PresenceVisibility
-
     if presence is None and retention is None:
         raise click.UsageError("nothing to update; specify --presence or a history limit")
     if create:
@@ -89,8 +85,8 @@ def set_(
         )
         updated = client.settings.update(
             user_id,
-            history_retention=limits or KEEP,
-            presence_visibility=KEEP if presence is None else PresenceVisibility(presence),
+            history_retention=limits or library.KEEP,
+            presence_visibility=library.KEEP if presence is None else library.PresenceVisibility(presence),
         )
     _show(settings, updated)
 
@@ -153,7 +149,7 @@ def disappear(settings: Settings, *, user_id: str, peer: str, lifetime_s: float,
 @user_settings.command("list", cls=Command)
 @click.argument("user_id", metavar="USER")
 @consistency_option
-def list_(settings: Settings, *, user_id: str, consistency: Consistency) -> None:
+def list_(settings: Settings, *, user_id: str, consistency: library.Consistency) -> None:
     """List a user's muted and disappearing conversations.
 
     'kvctl contact list' shows the contacts that were muted with 'kvctl contact set'.
@@ -172,7 +168,7 @@ def _update(settings: Settings, /, **arguments: Any) -> None:
     show(settings, updated, settings_text(updated.settings) or "default settings")
 
 
-def _show(settings: Settings, result: SettingsResult) -> None:
+def _show(settings: Settings, result: library.SettingsResult) -> None:
     show(
         settings,
         result,

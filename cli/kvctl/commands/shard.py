@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
+from kvctl import library
 from kvctl.arguments.parameters import TEXT
 from kvctl.cluster.connection import connect
 from kvctl.failure import refuse
@@ -30,10 +31,9 @@ from kvraft.config.values import seconds
 if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence
 
-    from kvraft.client import Cell, CellStatus, ShardMap, ShardMove, SyncClient
 
 TOLERANCE, PERIOD_S = 15, 60
-_MOVE_COLUMNS: Columns[PlannedMove | ShardMove] = {
+_MOVE_COLUMNS: Columns[PlannedMove | library.ShardMove] = {
     "SHARDS": lambda each: span_text(each.first_shard, each.shard_count),
     "FROM": lambda each: each.source,
     "TO": lambda each: each.destination,
@@ -120,7 +120,7 @@ def plan(
         warn(warning)
     before, after = (weights.totals(each) for each in (shard_map.owners, outcome.plan.owners_after))
     measure = weights.measure
-    columns: Columns[Cell] = {
+    columns: Columns[library.Cell] = {
         f"{measure.heading} BEFORE": lambda each: measure.text(before[each.cell_id]),
         f"{measure.heading} AFTER": lambda each: measure.text(after[each.cell_id]),
     }
@@ -129,7 +129,7 @@ def plan(
     _show_plan(settings, shard_map, outcome.plan, file, outcome.verdict, columns=columns, details=details)
 
 
-def _settled_map(client: SyncClient) -> ShardMap:
+def _settled_map(client: library.SyncClient) -> library.ShardMap:
     shard_map = sharded_map(client)
     if shard_map.moves:
         refuse("shards are moving; wait for them or abort the moves (see 'kvctl shard status')", "MOVING")
@@ -138,12 +138,12 @@ def _settled_map(client: SyncClient) -> ShardMap:
 
 def _show_plan(
     settings: Settings,
-    shard_map: ShardMap,
+    shard_map: library.ShardMap,
     planned: Plan,
     file: Path | None,
     verdict: str,
     *,
-    columns: Columns[Cell] | None = None,
+    columns: Columns[library.Cell] | None = None,
     details: Mapping[str, object] | None = None,
     advice: str = "nothing was changed; save the plan with --file and run 'kvctl shard apply'",
 ) -> None:
@@ -176,7 +176,7 @@ def _show_plan(
     show(settings, answer, Table(_MOVE_COLUMNS, planned.moves), "", cells, summary, notes=notes)
 
 
-def _region_column(shard_map: ShardMap) -> Columns[Cell]:
+def _region_column(shard_map: library.ShardMap) -> Columns[library.Cell]:
     return {"REGION": lambda each: each.region} if any(each.region for each in shard_map.cells) else {}
 
 
@@ -362,7 +362,7 @@ def status(settings: Settings, *, top: int | None, by: str) -> None:
         shard_map.live_cells,
     )
     progress = {each: _progress(each, cells) for each in shard_map.moves}
-    columns: Columns[ShardMove] = {
+    columns: Columns[library.ShardMove] = {
         **_MOVE_COLUMNS,
         "PHASE": lambda each: progress[each][0],
         "ROWS": lambda each: progress[each][1],
@@ -386,7 +386,7 @@ def status(settings: Settings, *, top: int | None, by: str) -> None:
     )
 
 
-def _progress(move: ShardMove, cells: Sequence[CellStatus]) -> tuple[str, int]:
+def _progress(move: library.ShardMove, cells: Sequence[library.CellStatus]) -> tuple[str, int]:
     """Returns the phase of a move and the number of rows at its destination."""
     parts = [part for cell in cells for part in cell.moves if part.move_id == move.move_id]
     phases = {str(part.phase) for part in parts}
@@ -421,7 +421,7 @@ def abort(settings: Settings, *, number: int) -> None:
     show(settings, found, f"aborted; cell {found.source} keeps {shards_text(found.shards)}")
 
 
-def _move_of(shard_map: ShardMap, number: int) -> ShardMove | None:
+def _move_of(shard_map: library.ShardMap, number: int) -> library.ShardMove | None:
     return next((each for each in shard_map.moves if number in each.shards), None)
 
 

@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
-from typing import TYPE_CHECKING
 
 import click
 
+from kvctl import library
 from kvctl.cluster.connection import connect
 from kvctl.cluster.endpoints import answered, answering, authorized, healths, objects_of, unreachable
 from kvctl.failure import unavailable_error
@@ -24,10 +24,7 @@ from kvctl.sharding.cells import (
 from kvctl.sharding.unlisted import with_all_members
 from kvraft import compiled
 
-if TYPE_CHECKING:
-    from kvraft.client import KvraftError, ShardMap, Status
-
-COLUMNS: Columns[tuple[str, Status | KvraftError]] = {
+COLUMNS: Columns[tuple[str, library.Status | library.KvraftError]] = {
     "ENDPOINT": lambda row: row[0],
     "ID": answered(lambda each: each.header.member_id, lambda _: "-"),
     "ROLE": answered(lambda each: each.role, unreachable),
@@ -102,7 +99,9 @@ def status(settings: Settings, *, check: bool, all_cells: bool, cell_id: int | N
         raise unavailable_error("\n".join(problems), "UNHEALTHY")
 
 
-def _show(settings: Settings, answers: dict[str, Status | KvraftError], shard_map: ShardMap) -> None:
+def _show(
+    settings: Settings, answers: dict[str, library.Status | library.KvraftError], shard_map: library.ShardMap
+) -> None:
     cells = cells_of(answers, shard_map) if shard_map.is_sharded else {}
     objects, columns = objects_of(answers), COLUMNS
     if shard_map.is_sharded:
@@ -125,7 +124,9 @@ def kinds_text(bytes_by_kind: Mapping[str, int]) -> str:
     return ", ".join(f"{kind} {size_text(size_bytes)}" for kind, size_bytes in ranked if size_bytes)
 
 
-def _data(answers: dict[str, Status | KvraftError], cells: Mapping[str, int | None]) -> Iterator[str]:
+def _data(
+    answers: dict[str, library.Status | library.KvraftError], cells: Mapping[str, int | None]
+) -> Iterator[str]:
     """Yields the bytes by kind of each cell, as its most current node reports them."""
     by_age = sorted(answering(answers).items(), key=lambda item: item[1].flushed_index)
     texts = {
@@ -135,7 +136,7 @@ def _data(answers: dict[str, Status | KvraftError], cells: Mapping[str, int | No
         yield f"{'data' if cell_id is None else f'data of cell {cell_id}'}: {texts[cell_id]}"
 
 
-def _auth(statuses: Mapping[str, Status]) -> Iterator[str]:
+def _auth(statuses: Mapping[str, library.Status]) -> Iterator[str]:
     """Yields the auth state, and the alarms of the whole cluster."""
     known = {
         endpoint: each.auth_enabled for endpoint, each in statuses.items() if each.auth_enabled is not None
@@ -149,7 +150,7 @@ def _auth(statuses: Mapping[str, Status]) -> Iterator[str]:
     yield from {alarm.kind: f"{alarm.kind}: {alarm.message}" for alarm in shared}.values()
 
 
-def _runtimes(statuses: Mapping[str, Status]) -> Iterator[str]:
+def _runtimes(statuses: Mapping[str, library.Status]) -> Iterator[str]:
     """Yields the transport and the kind of modules, with the endpoints if they differ."""
     endpoints: dict[str, list[str]] = {}
     for endpoint, each in statuses.items():
@@ -163,7 +164,7 @@ def _runtimes(statuses: Mapping[str, Status]) -> Iterator[str]:
         yield f"{compiled.GAIN}: run `make extensions` in the nodes' checkout, or install a manylinux wheel"
 
 
-def _notes(statuses: Mapping[str, Status]) -> Iterator[str]:
+def _notes(statuses: Mapping[str, library.Status]) -> Iterator[str]:
     yield from _auth(statuses)
     yield from _runtimes(statuses)
     for endpoint, each in statuses.items():

@@ -9,10 +9,10 @@ import stat
 import sys
 from dataclasses import dataclass
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 import click
 
+from kvctl import library
 from kvctl.arguments.parameters import FILE_THAT_EXISTS
 from kvctl.cluster.connection import checked, connect
 from kvctl.failure import refuse
@@ -23,10 +23,7 @@ from kvctl.settings import Command, Settings
 from kvraft.api import text_files
 from kvraft.config.values import duration
 
-if TYPE_CHECKING:
-    from kvraft.client import Token
-
-_COLUMNS: Columns[Token] = {
+_COLUMNS: Columns[library.Token] = {
     "TOKEN": lambda each: each.token_id,
     "PRINCIPAL": lambda each: each.principal,
     "EXPIRES": lambda each: each.expire_time,

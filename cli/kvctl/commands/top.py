@@ -7,10 +7,10 @@ import time
 from collections.abc import Iterator, Mapping
 from contextlib import ExitStack
 from dataclasses import dataclass
-from typing import TYPE_CHECKING
 
 import click
 
+from kvctl import library
 from kvctl.cluster.connection import connect
 from kvctl.cluster.endpoints import answering
 from kvctl.printing.output import Columns, show_each
@@ -18,9 +18,6 @@ from kvctl.settings import Command, Settings
 from kvctl.sharding.cells import cells_of, map_if_available
 from kvctl.sharding.unlisted import statuses_at, unlisted, warn_of_missing
 from kvraft.config.values import seconds
-
-if TYPE_CHECKING:
-    from kvraft.client import ShardMap, Status, SyncClient
 
 
 @dataclass(frozen=True, slots=True)
@@ -100,7 +97,9 @@ def top(settings: Settings, *, interval_s: float, once: bool) -> None:
         _show_live(samples, columns)
 
 
-def _samples(clients: list[SyncClient], shard_map: ShardMap, interval_s: float) -> Iterator[list[_Doing]]:
+def _samples(
+    clients: list[library.SyncClient], shard_map: library.ShardMap, interval_s: float
+) -> Iterator[list[_Doing]]:
     """Yields what all nodes did in one interval after the other. Raises KvraftError if none answers."""
     before, before_s = _statuses_with_load(clients), time.monotonic()
     while True:
@@ -115,23 +114,19 @@ def _samples(clients: list[SyncClient], shard_map: ShardMap, interval_s: float) 
         before, before_s = now, now_s
 
 
-def _statuses_with_load(clients: list[SyncClient]) -> Mapping[str, Status]:
-    from kvraft.client import KvraftError
-
-    answers: dict[str, Status | KvraftError] = {}
+def _statuses_with_load(clients: list[library.SyncClient]) -> Mapping[str, library.Status]:
+    answers: dict[str, library.Status | library.KvraftError] = {}
     for client in clients:
         answers |= client.cluster.status_of_all(with_load=True)
     found = answering(answers)
     if not found:
-        raise next(each for each in answers.values() if isinstance(each, KvraftError))
+        raise next(each for each in answers.values() if isinstance(each, library.KvraftError))
     return dict(found)
 
 
-def _doing(before: Status, now: Status, seconds: float, cell_id: int | None) -> _Doing:
-    from kvraft.client import Rates
-
+def _doing(before: library.Status, now: library.Status, seconds: float, cell_id: int | None) -> _Doing:
     assert now.load is not None, "it was asked for"
-    rates = Rates.between(before, now, seconds)
+    rates = library.Rates.between(before, now, seconds)
     return _Doing(
         member_id=now.header.member_id,
         role=now.role,

@@ -2,20 +2,16 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
-
 import click
 
+from kvctl import library
 from kvctl.cluster.connection import connect
 from kvctl.groups import CommandGroup
 from kvctl.printing.objects import fields_of
 from kvctl.printing.output import Columns, Table, show
 from kvctl.settings import Command, Settings
 
-if TYPE_CHECKING:
-    from kvraft.client import FinalizeUpgradeResult, Member
-
-_COLUMNS: Columns[Member] = {
+_COLUMNS: Columns[library.Member] = {
     "ID": lambda each: each.id,
     "VERSION": lambda each: each.version or "unknown",
     "LEVELS": lambda each: _levels(each.feature_level_min, each.feature_level_max),
@@ -27,7 +23,7 @@ def _levels(lowest: int, highest: int) -> object:
     return f"{lowest} to {highest}" if lowest != highest else highest or None
 
 
-def _summary(result: FinalizeUpgradeResult, *, dry_run: bool) -> str:
+def _summary(result: library.FinalizeUpgradeResult, *, dry_run: bool) -> str:
     if result.feature_level == result.previous_level:
         return f"the cluster is at feature level {result.feature_level}: nothing to finalize"
     verb = "would raise" if dry_run else "raised"
@@ -58,15 +54,13 @@ def status(settings: Settings) -> None:
     kvctl upgrade status
     kvctl upgrade status -o json | jq -r '.members[] | "\\(.id) \\(.version)"'
     """
-    from kvraft.client import KvraftError
-
     with connect(settings) as client:
         found = client.cluster.status()
         finalize: dict[str, object]
         try:
             result = client.cluster.finalize_upgrade(dry_run=True)
             finalize, summary = {"feature_level": result.feature_level}, _summary(result, dry_run=True)
-        except KvraftError as error:
+        except library.KvraftError as error:
             finalize, summary = {"reason": error.reason, "message": str(error)}, f"refused: {error}"
     answer = {
         "feature_level": found.feature_level,

@@ -2,10 +2,11 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import click
 
+from kvctl import library
 from kvctl.cluster.connection import connect
 from kvctl.cluster.endpoints import answering
 from kvctl.commands.status import kinds_text, size_text
@@ -17,9 +18,6 @@ from kvctl.printing.progress import bar
 from kvctl.settings import Command, Settings
 from kvctl.sharding.cells import cell_option, endpoints_of, fail_if_incomplete, known_map, selected
 from kvraft.api.limits import PAGE_SIZE_MAX
-
-if TYPE_CHECKING:
-    from kvraft.client import Cell, LargestOwners
 
 _COLUMNS: Columns[dict[str, Any]] = {
     "TYPE": lambda row: row["type"],
@@ -56,7 +54,7 @@ def usage(settings: Settings, *, limit: int, cell_id: int | None) -> None:
     """
     with connect(settings) as client:
         cells = selected(known_map(client), cell_id)
-    found: dict[int, LargestOwners] = {}
+    found: dict[int, library.LargestOwners] = {}
     unavailable = []
     for cell in cells:
         try:
@@ -79,16 +77,14 @@ def usage(settings: Settings, *, limit: int, cell_id: int | None) -> None:
     fail_if_incomplete(unavailable)
 
 
-def _scan(settings: Settings, cell: Cell | None, limit: int) -> LargestOwners:
-    from kvraft.client import Role
-
+def _scan(settings: Settings, cell: library.Cell | None, limit: int) -> library.LargestOwners:
     endpoints = None if cell is None else endpoints_of(cell)
     with connect(settings, endpoints=endpoints) as client:
         statuses = answering(client.cluster.status_of_all())
     followers = [
         endpoint
         for endpoint, status in statuses.items()
-        if status.role is Role.FOLLOWER and status.header.leader_id and not status.alarms
+        if status.role is library.Role.FOLLOWER and status.header.leader_id and not status.alarms
     ]
     title = "scanning" if cell is None else f"scanning cell {cell.cell_id}"
     with (

@@ -5,10 +5,11 @@ from __future__ import annotations
 import time
 from datetime import datetime
 from pathlib import Path
-from typing import IO, TYPE_CHECKING
+from typing import IO
 
 import click
 
+from kvctl import library
 from kvctl.arguments.consistency import consistency_option
 from kvctl.arguments.parameters import POSITIVE
 from kvctl.arguments.units import end_options, time_text
@@ -27,11 +28,8 @@ from kvctl.sharding.cells import CELL_ID, known_map, selected
 from kvraft.api.shards import shard_of
 from kvraft.api.units import size_text
 
-if TYPE_CHECKING:
-    from kvraft.client import Consistency, EraseUserResult, Erasure, KvraftError, SyncClient
-
 POLL_S = 1.0
-_PROGRESS: Columns[tuple[str, Erasure | KvraftError]] = {
+_PROGRESS: Columns[tuple[str, library.Erasure | library.KvraftError]] = {
     "ENDPOINT": lambda row: row[0],
     "APPLIED": answered(lambda each: "yes" if each.applied else "no", unreachable),
     "LOG": answered(lambda each: "clean" if each.log_clean else "not yet"),
@@ -41,7 +39,7 @@ _PROGRESS: Columns[tuple[str, Erasure | KvraftError]] = {
     "MEDIA": answered(lambda each: "not yet" if each.media_pending else "clean"),
     "REWRITE DUE": answered(lambda each: each.rewrite_time or "-"),
 }
-_Answers = dict[str, "Erasure | KvraftError"]
+_Answers = dict[str, "library.Erasure | library.KvraftError"]
 _NOW = click.option(
     "--now",
     is_flag=True,
@@ -67,7 +65,7 @@ def user() -> None:
 @user.command(cls=Command)
 @click.argument("user_id", metavar="USER")
 @consistency_option
-def status(settings: Settings, *, user_id: str, consistency: Consistency) -> None:
+def status(settings: Settings, *, user_id: str, consistency: library.Consistency) -> None:
     """Show a user's suspension and quota usage.
 
     Exits with code 1 if the user does not exist.
@@ -184,7 +182,7 @@ def erase(settings: Settings, *, user_id: str, wait: bool, now: bool, yes: bool,
                 _wait(settings, cells, now=now)
 
 
-def _outcome(erased: EraseUserResult, where: str = "") -> str:
+def _outcome(erased: library.EraseUserResult, where: str = "") -> str:
     if not erased.erasure_id:
         return "there is no such user; nothing was changed"
     what = "erased the user" if erased.existed else "there is no such user, but the ID may have owned keys"
@@ -192,7 +190,7 @@ def _outcome(erased: EraseUserResult, where: str = "") -> str:
 
 
 def _erase_in_cell(
-    settings: Settings, client: SyncClient, user_id: str, note: str, *, wait: bool, now: bool
+    settings: Settings, client: library.SyncClient, user_id: str, note: str, *, wait: bool, now: bool
 ) -> None:
     """An erasure ID is a revision of one cell, so it is only meaningful together with that cell."""
     before = client.cells.shard_map()
@@ -212,13 +210,11 @@ def _erase_in_cell(
         _wait(settings, cells, now=now)
 
 
-def _stayed(client: SyncClient, user_id: str, cell_id: int) -> bool:
+def _stayed(client: library.SyncClient, user_id: str, cell_id: int) -> bool:
     """Returns whether the user is known to be still in this cell."""
-    from kvraft.client import KvraftError
-
     try:
         return client.cells.shard_map().cell_of(user_id) == cell_id
-    except KvraftError:
+    except library.KvraftError:
         return False
 
 
@@ -257,7 +253,7 @@ def erasure(settings: Settings, *, erasure_id: int, cell_id: int | None, now: bo
         refuse("the erasure is not complete on every node", "NOT_CLEAN")
 
 
-def _write_export(client: SyncClient, user_id: str, note: str, file: IO[bytes]) -> int:
+def _write_export(client: library.SyncClient, user_id: str, note: str, file: IO[bytes]) -> int:
     count, is_whole = 0, False
     for line in client.admin.export_user(user_id, note=note):
         file.write(f"{to_document(line)}\n".encode())
@@ -275,13 +271,13 @@ def _wait(settings: Settings, cells: CellErasure, *, now: bool) -> None:
     that becomes pending: a cell can learn of the erasure late, or need a second rewrite.
 
     Raises Failure if a node stays unreachable for the timeout, and no other has a rewrite ahead."""
-    from kvraft.client import Erasure, KvraftError, PermissionDenied
-
     said, seen, forced, named = "", set[tuple[str, int]](), set[tuple[str, int]](), set[str]()
     deadline_s = time.monotonic() + settings.timeout_s
     while True:
         answers = cells.progress()
-        if denied := next((each for each in answers.values() if isinstance(each, PermissionDenied)), None):
+        if denied := next(
+            (each for each in answers.values() if isinstance(each, library.PermissionDenied)), None
+        ):
             raise _not_clean(f"--wait needs the permission admin:cluster: {denied}")
         clean = sum(map(_is_clean, answers.values()))
         waiting = ", ".join(endpoint for endpoint, answer in answers.items() if not _is_clean(answer))
@@ -290,14 +286,14 @@ def _wait(settings: Settings, cells: CellErasure, *, now: bool) -> None:
         pending = {
             (endpoint, each.rewrite_id): each.rewrite_time
             for endpoint, each in answers.items()
-            if isinstance(each, Erasure) and each.rewrite_time is not None
+            if isinstance(each, library.Erasure) and each.rewrite_time is not None
         }
         # One poll later, a rewrite also covers the outbox entries of the erasure.
         unforced, seen = (seen & pending.keys()) - forced, set(pending)
         if now and unforced:
             try:
                 cells.force(endpoint for endpoint, _ in unforced)
-            except KvraftError as error:
+            except library.KvraftError as error:
                 raise _not_clean(f"the rewrite could not be forced: {error}") from None
             forced |= unforced
         elif not now and pending:
@@ -310,7 +306,9 @@ def _wait(settings: Settings, cells: CellErasure, *, now: bool) -> None:
             show(settings, objects_of(answers), without=("header",))
             return
         unchecked = [
-            f"{at}: {unreachable(each)}" for at, each in answers.items() if isinstance(each, KvraftError)
+            f"{at}: {unreachable(each)}"
+            for at, each in answers.items()
+            if isinstance(each, library.KvraftError)
         ]
         if not unchecked:
             deadline_s = time.monotonic() + settings.timeout_s
@@ -336,7 +334,5 @@ def _not_clean(cause: str) -> Failure:
     return Failure(message, exit_code=ExitCode.NOT_FOUND, reason="NOT_CLEAN", applied="unknown")
 
 
-def _is_clean(answer: Erasure | KvraftError) -> bool:
-    from kvraft.client import Erasure
-
-    return isinstance(answer, Erasure) and answer.is_clean
+def _is_clean(answer: library.Erasure | library.KvraftError) -> bool:
+    return isinstance(answer, library.Erasure) and answer.is_clean

@@ -4,10 +4,11 @@ from __future__ import annotations
 
 import shlex
 from collections.abc import Iterator
-from typing import TYPE_CHECKING, Any, NamedTuple
+from typing import Any, NamedTuple
 
 import click
 
+from kvctl import library
 from kvctl.arguments.command_lines import split_exec
 from kvctl.arguments.encoding import from_typed, to_cell
 from kvctl.arguments.parameters import BYTES, POSITIVE
@@ -17,9 +18,6 @@ from kvctl.failure import Failure
 from kvctl.printing.output import show
 from kvctl.process import children
 from kvctl.settings import Command, Settings
-
-if TYPE_CHECKING:
-    from kvraft.client import EventBatch, KeyRange, KeySnapshot, KeyValue
 
 VARIABLE_BYTES_MAX = 64 << 10
 """A longer key or value is not given to the command as a variable: the kernel refuses it at 128 KiB."""
@@ -34,7 +32,7 @@ class _Change(NamedTuple):
     value: bytes
     details: dict[str, Any]
     """The other members of its JSON object."""
-    previous: KeyValue | None = None
+    previous: library.KeyValue | None = None
 
 
 @click.command(cls=Command)
@@ -91,8 +89,6 @@ def watch(
     kvctl watch --prefix users/ --start-revision 42 -o json
     kvctl watch --prefix flags/ --exec './reload --quick'
     """
-    from kvraft.client import DeadlineExceeded, KeySnapshot, Unavailable
-
     if snapshot and previous:
         raise click.UsageError("--snapshot and --previous are mutually exclusive")
     arguments = None if command is None else split_exec(command)
@@ -105,7 +101,7 @@ def watch(
         )
         try:
             for update in updates:
-                is_snapshot = isinstance(update, KeySnapshot)
+                is_snapshot = isinstance(update, library.KeySnapshot)
                 resume = (
                     "without --start-revision" if is_snapshot else f"with --start-revision {update.revision}"
                 )
@@ -114,28 +110,24 @@ def watch(
                         _print(change, settings, previous=previous)
                     else:
                         _run(arguments, change, settings, resume)
-        except (Unavailable, DeadlineExceeded) as error:
+        except (library.Unavailable, library.DeadlineExceeded) as error:
             if error.resume_revision:
                 error.add_note(f"Resume with --start-revision {error.resume_revision}.")
             raise
 
 
-def _keys(settings: Settings, key: str, *, prefix: bool) -> KeyRange:
-    from kvraft.client import KeyRange
-
+def _keys(settings: Settings, key: str, *, prefix: bool) -> library.KeyRange:
     wanted = from_typed(key, hexadecimal=settings.hex)
     if prefix:
-        return KeyRange.prefix(wanted)
+        return library.KeyRange.prefix(wanted)
     if not wanted:
         raise click.UsageError("the key is empty; add --prefix to watch every key")
-    return KeyRange.single(wanted)
+    return library.KeyRange.single(wanted)
 
 
-def _changes(update: KeySnapshot | EventBatch) -> Iterator[_Change]:
-    from kvraft.client import KeySnapshot
-
+def _changes(update: library.KeySnapshot | library.EventBatch) -> Iterator[_Change]:
     revision = update.revision
-    if isinstance(update, KeySnapshot):
+    if isinstance(update, library.KeySnapshot):
         yield _Change(revision, "SNAPSHOT", b"", b"%d" % len(update.kvs), {"count": len(update.kvs)})
         for kv in update.kvs:
             yield _Change(revision, "PUT", kv.key, kv.value, {"kv": kv})

@@ -5,14 +5,12 @@ from __future__ import annotations
 import base64
 import json
 import time
-from typing import TYPE_CHECKING, Any, NamedTuple
+from typing import Any, NamedTuple
 
+from kvctl import library
 from kvctl.arguments.encoding import printable_json
 from kvctl.import_export.json_lines import BadLineError, Fields
 from kvraft.api.limits import KEY_BYTES_MAX, OWNED_KEY_BYTES_MAX, USER_ID_BYTES_MAX, VALUE_BYTES_MAX
-
-if TYPE_CHECKING:
-    from kvraft.client import KeyValue
 
 _FORMS = ("", "_b64", "_hex")
 _METADATA = ("create_revision", "mod_revision", "version", "lease_id")
@@ -28,7 +26,7 @@ FIELDS = frozenset(
 )
 
 
-def render(kv: KeyValue, ttl_s: float | None, owner: str | None = None) -> bytes:
+def render(kv: library.KeyValue, ttl_s: float | None, owner: str | None = None) -> bytes:
     """Returns the line of a key. `ttl_s`: the remaining time of its lease."""
     fields: dict[str, Any] = {**_field("key", kv.key), **_field("value", kv.value)}
     if owner is not None:

@@ -21,16 +21,13 @@ from collections.abc import AsyncIterator, Callable, Iterator
 from dataclasses import dataclass, field
 from enum import StrEnum
 from itertools import accumulate
-from typing import TYPE_CHECKING
 
+from kvctl import library
 from kvctl.cluster.connection import mark_partial
 from kvctl.import_export.json_lines import BadLineError, Fields
 from kvctl.import_export.message_lines import FIELDS, parse
 from kvraft.api.copyable import Copyable
 from kvraft.api.limits import BACKLOG_BYTES_MAX, BACKLOG_JOBS_DEFAULT, QUEUE_BYTES_MAX, QUEUE_MESSAGES_MAX
-
-if TYPE_CHECKING:
-    from kvraft.client import Client, KvraftError, OutgoingMessage, Queue, SendResult
 
 MARK_PREFIX = b"kvctl/import/"
 MARK_EVERY_S = 1.0
@@ -116,7 +113,7 @@ class MissedQueueError(StoppedError):
     """A line's message was accepted, but the queues of some of its devices were full."""
 
 
-Waiting = list[tuple[int, "OutgoingMessage"]]
+Waiting = list[tuple[int, "library.OutgoingMessage"]]
 """Messages with the numbers of their lines."""
 
 
@@ -126,11 +123,11 @@ class _Lane:
     __slots__ = ("_has_come", "_is_closed", "_waiting")
 
     def __init__(self) -> None:
-        self._waiting: deque[tuple[int, OutgoingMessage]] = deque()
+        self._waiting: deque[tuple[int, library.OutgoingMessage]] = deque()
         self._has_come = asyncio.Event()
         self._is_closed = False
 
-    def add(self, number: int, message: OutgoingMessage) -> None:
+    def add(self, number: int, message: library.OutgoingMessage) -> None:
         self._waiting.append((number, message))
         self._has_come.set()
 
@@ -159,14 +156,14 @@ class _Room:
     for_messages: float = math.inf
     for_jobs: float = math.inf
 
-    def left_for(self, message: OutgoingMessage) -> float:
+    def left_for(self, message: library.OutgoingMessage) -> float:
         return self.for_messages if message.sender_device_id else self.for_jobs
 
     def take(self, slots: int) -> None:
         self.for_messages -= slots
         self.for_jobs -= slots
 
-    def limit_to(self, queue: Queue, share_percent: int, backlog_jobs: int) -> None:
+    def limit_to(self, queue: library.Queue, share_percent: int, backlog_jobs: int) -> None:
         """Lowers the room to that of a queue. It does not show whose messages it holds, so all of them count
         toward the sender's share."""
         count = queue.live + queue.scheduled + queue.dead_letters
@@ -180,7 +177,7 @@ class _Room:
 class Importer:
     """One run."""
 
-    def __init__(self, client: Client, plan: Plan, tell: Callable[[str], None]) -> None:
+    def __init__(self, client: library.Client, plan: Plan, tell: Callable[[str], None]) -> None:
         """`tell` receives a human-readable message for each skipped line."""
         self._client = client
         self._plan = plan
@@ -284,12 +281,10 @@ class Importer:
 
     async def _send(self, waiting: Waiting, backoff_s: float) -> Waiting:
         """Makes one call. Returns the messages that did not fit in it, after those for full queues."""
-        from kvraft.client import KvraftError
-
         results = await self._patiently([message for _, message in waiting])
         full: Waiting = []
         for (number, message), result in zip(waiting, results, strict=False):
-            if isinstance(result, KvraftError):
+            if isinstance(result, library.KvraftError):
                 is_full = result.reason == "QUEUE_FULL"
                 if is_full and self._plan.full_queues is Policy.WAIT:
                     full.append((number, message))
@@ -308,10 +303,10 @@ class Importer:
             self.counts.waiting -= len(full)
         return full + waiting[len(results) :]
 
-    async def _patiently(self, messages: list[OutgoingMessage]) -> list[SendResult | KvraftError]:
+    async def _patiently(
+        self, messages: list[library.OutgoingMessage]
+    ) -> list[library.SendResult | library.KvraftError]:
         """Sends the first messages, and returns their results. Retries while the cluster is unavailable."""
-        from kvraft.client import DeadlineExceeded, OutcomeUnknown, ResourceExhausted, Unavailable
-
         maybe_applied = False
         gives_up_s = time.monotonic() + self._plan.patience_s
         backoff_s = RETRY_S
@@ -326,17 +321,22 @@ class Importer:
                 # Messages in doubt may be queued already, and only a retry settles them.
                 is_checked = self._plan.full_queues is not Policy.SKIP and not maybe_applied
                 if is_checked and not (messages := await self._fitting(messages)):
-                    return [ResourceExhausted(_NO_ROOM, reason="QUEUE_FULL")]
+                    return [library.ResourceExhausted(_NO_ROOM, reason="QUEUE_FULL")]
                 results = await self._client.messages.send_in_order(messages)
                 _check_settled(results, maybe_applied=maybe_applied)
-            except (Unavailable, DeadlineExceeded, OutcomeUnknown, ResourceExhausted) as error:
+            except (
+                library.Unavailable,
+                library.DeadlineExceeded,
+                library.OutcomeUnknown,
+                library.ResourceExhausted,
+            ) as error:
                 # Sent again, those that were accepted are found to be duplicates.
                 if self._is_over or time.monotonic() >= gives_up_s:
                     if maybe_applied:
                         mark_partial(error)
                     raise
                 maybe_applied |= error.applied == "unknown"
-                if isinstance(error, DeadlineExceeded | OutcomeUnknown):
+                if isinstance(error, library.DeadlineExceeded | library.OutcomeUnknown):
                     self._call_bytes = min(self._call_bytes, max(size_bytes // 4, CALL_BYTES_MIN))
             else:
                 self._call_bytes += size_bytes // (8 * LANES)
@@ -344,7 +344,7 @@ class Importer:
             await asyncio.sleep(max(0.0, min(backoff_s, gives_up_s - time.monotonic())))
             backoff_s = min(2 * backoff_s, RETRY_S_MAX)
 
-    async def _fitting(self, messages: list[OutgoingMessage]) -> list[OutgoingMessage]:
+    async def _fitting(self, messages: list[library.OutgoingMessage]) -> list[library.OutgoingMessage]:
         """Returns the first messages that no device will miss. The cluster accepts one if any has room."""
         sizes = [math.ceil((_OVERHEAD_BYTES + len(each.payload)) / _SLOT_BYTES) for each in messages]
         needed = sum(sizes)
@@ -359,10 +359,8 @@ class Importer:
 
     async def _read_room(self, user_id: str) -> bool:
         """Updates `_rooms`, and returns whether the user's queues are equally full."""
-        from kvraft.client import InvalidArgument, NotFound, PermissionDenied
-
-        queues: tuple[Queue, ...] = ()
-        with contextlib.suppress(InvalidArgument, NotFound, PermissionDenied):
+        queues: tuple[library.Queue, ...] = ()
+        with contextlib.suppress(library.InvalidArgument, library.NotFound, library.PermissionDenied):
             queues = (await self._client.messages.queues(user_id)).queues
             if len(queues) > 1 and self._quotas is None:
                 found = await self._client.admin.quotas()
@@ -381,10 +379,8 @@ class Importer:
         await asyncio.shield(task)
 
     async def _register(self, user_id: str) -> None:
-        from kvraft.client import InvalidArgument, NotFound
-
-        with contextlib.suppress(InvalidArgument):  # the send fails too, and reports the line
-            with contextlib.suppress(NotFound):
+        with contextlib.suppress(library.InvalidArgument):  # the send fails too, and reports the line
+            with contextlib.suppress(library.NotFound):
                 if devices := (await self._client.sessions.list_devices(user_id)).devices:
                     self._rooms[user_id] = _Room(0, 0) if len(devices) > 1 else _Room()
                     return
@@ -403,7 +399,7 @@ class Importer:
         # What was read before it is still sent.
         self._stopped = self._stopped or stopped
 
-    def _check_queued(self, number: int, result: SendResult) -> None:
+    def _check_queued(self, number: int, result: library.SendResult) -> None:
         """Reports an accepted message that has missed queues. Sending it again would be a duplicate, so the
         import cannot wait for a full one. It makes no further call, but those in flight may miss it too."""
         if result.duplicate:
@@ -437,14 +433,12 @@ class Importer:
             await self._mark()
 
     async def _mark(self) -> None:
-        from kvraft.client import KvraftError
-
         if not self._plan.name or self.counts.done == self.counts.resumed:
             return
         mark = json.dumps({"lines": self.counts.done, "crc32": self._checksums[self.counts.done]}).encode()
         try:
             await self._client.kv.put(MARK_PREFIX + self._plan.name, mark)
-        except KvraftError:
+        except library.KvraftError:
             # The next one, or else the next run, sends some lines once more, which does no harm.
             return
 
@@ -467,12 +461,12 @@ def _read_chunk(lines: Iterator[str]) -> list[str]:
     return chunk
 
 
-def _check_settled(results: list[SendResult | KvraftError], *, maybe_applied: bool) -> None:
+def _check_settled(results: list[library.SendResult | library.KvraftError], *, maybe_applied: bool) -> None:
     """Raises OutcomeUnknown if a failed message may have been stored, so that it is not taken for a bad line.
     `maybe_applied`: an earlier call had an unknown outcome, which only the message's own cell can settle."""
-    from kvraft.client import KvraftError, OutcomeUnknown, Unavailable
-
-    for error in (each for each in results if isinstance(each, KvraftError)):
-        is_unchecked = isinstance(error, Unavailable) or error.reason in ("OVERLOADED", "NO_SPACE")
+    for error in (each for each in results if isinstance(each, library.KvraftError)):
+        is_unchecked = isinstance(error, library.Unavailable) or error.reason in ("OVERLOADED", "NO_SPACE")
         if error.applied == "unknown" or (maybe_applied and is_unchecked):
-            raise OutcomeUnknown(f"A message may have been stored [{error.reason}].", reason=error.reason)
+            raise library.OutcomeUnknown(
+                f"A message may have been stored [{error.reason}].", reason=error.reason
+            )

@@ -4,15 +4,13 @@ from __future__ import annotations
 
 import base64
 import json
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
+from kvctl import library
 from kvctl.arguments.encoding import printable_json
 from kvctl.import_export.json_lines import EPOCH_SECONDS_MAX, BadLineError, Fields
 from kvraft.api import text_files
 from kvraft.api.limits import GROUP_ID_BYTES_MAX, PAYLOAD_BYTES_MAX
-
-if TYPE_CHECKING:
-    from kvraft.client import ContentType, Delivery, Media, OutgoingMessage
 
 _CONTENT = ("text", "payload", "media")
 _MEDIA = ("uri", "size_bytes", "mime_type", "sha256")
@@ -35,17 +33,15 @@ FIELDS = frozenset(
 )
 
 
-def parse(fields: Fields) -> OutgoingMessage:
+def parse(fields: Fields) -> library.OutgoingMessage:
     """Returns the message of a line. Raises BadLineError."""
-    from kvraft.client import ContentType, OutgoingMessage
-
-    content_type = content_type_of(fields, ContentType.TEXT)
+    content_type = content_type_of(fields, library.ContentType.TEXT)
     to, group = fields.identifier("to", ""), fields.identifier("group", "")
     if (to == "") == (group == ""):
         raise BadLineError("exactly one of `to` and `group` is required")
     if not (message_id := fields.identifier("id")):
         raise BadLineError("`id` is empty, so the message could not be deduplicated")
-    return OutgoingMessage(
+    return library.OutgoingMessage(
         message_id=message_id,
         sender_id=fields.identifier("from"),
         sender_device_id=fields.identifier("from_device", ""),
@@ -62,7 +58,7 @@ def parse(fields: Fields) -> OutgoingMessage:
     )
 
 
-def render(delivery: Delivery, user_id: str, device_id: str) -> bytes:
+def render(delivery: library.Delivery, user_id: str, device_id: str) -> bytes:
     """Returns the line of a message in the queue of a device."""
     message = delivery.message
     fields: dict[str, Any] = {"id": message.message_id, "from": message.sender_id}
@@ -131,7 +127,7 @@ def _role_value(fields: Fields, name: str) -> int | str:
     return group_id
 
 
-def content_type_of(fields: Fields, default: ContentType) -> ContentType:
+def content_type_of(fields: Fields, default: library.ContentType) -> library.ContentType:
     kinds, kind = type(default), fields.text("type", "")
     try:
         return kinds.__members__.get(kind) or (text_files.keyword(kind, kinds) if kind else default)
@@ -152,14 +148,12 @@ def payload_of(fields: Fields) -> bytes:
     return text or payload
 
 
-def media_of(media: Fields) -> Media:
-    from kvraft.client import Media
-
+def media_of(media: Fields) -> library.Media:
     try:
         size_bytes = media.number("size_bytes") or 0
         if size_bytes % 1:
             raise BadLineError("`size_bytes` is not an integer")
-        return Media(
+        return library.Media(
             uri=media.text("uri"),
             size_bytes=int(size_bytes),
             mime_type=media.text("mime_type", ""),

@@ -5,34 +5,34 @@ from __future__ import annotations
 from datetime import datetime
 from typing import TYPE_CHECKING
 
+from kvctl import library
 from kvctl.arguments.conversations import settings_text
 from kvctl.arguments.encoding import to_cell
 from kvctl.printing.output import show
 
 if TYPE_CHECKING:
     from kvctl.settings import Settings
-    from kvraft.client import Delivery, Message, MessageEvent
 
 
-def show_delivery(settings: Settings, delivery: Delivery, *, numbered: bool = False) -> None:
+def show_delivery(settings: Settings, delivery: library.Delivery, *, numbered: bool = False) -> None:
     """Prints a queued message, with its sequence number if `numbered`."""
     text = line(delivery.accept_time, delivery.message, hexadecimal=settings.hex)
     show(settings, delivery, f"{delivery.seq:>6}  {text}" if numbered else text)
 
 
-def line(accept_time: datetime, message: Message, *, hexadecimal: bool) -> str:
+def line(accept_time: datetime, message: library.Message, *, hexadecimal: bool) -> str:
     """When, in local time; who, and in which group; what."""
     when = accept_time.astimezone().strftime("%H:%M:%S")
     return f"{when}  {with_sender(message, content(message, hexadecimal=hexadecimal))}"
 
 
-def with_sender(message: Message, text: str) -> str:
+def with_sender(message: library.Message, text: str) -> str:
     """Returns the text after its sender and group. An event may have no sender."""
     where = f" in {message.group_id}" if message.group_id else ""
     return f"{message.sender_id or '-'}{where}: {text}"
 
 
-def content(message: Message, *, hexadecimal: bool) -> str:
+def content(message: library.Message, *, hexadecimal: bool) -> str:
     """Returns a message's content on one line."""
     marks = {
         "system": message.system,
@@ -44,9 +44,7 @@ def content(message: Message, *, hexadecimal: bool) -> str:
     return (shown and f"<{shown}> ") + _body(message, hexadecimal=hexadecimal)
 
 
-def _body(message: Message, *, hexadecimal: bool) -> str:
-    from kvraft.client import ContentType
-
+def _body(message: library.Message, *, hexadecimal: bool) -> str:
     text = to_cell(message.payload, hexadecimal=hexadecimal)
     if (receipt := message.receipt) is not None:
         read = ", ".join(receipt.message_ids)
@@ -55,13 +53,13 @@ def _body(message: Message, *, hexadecimal: bool) -> str:
         return f"<{_event(message.event)}>{text and ' '}{text}"
     if message.edit_time is not None:
         text += " (edited)"
-    if message.content_type is ContentType.TEXT:
+    if message.content_type is library.ContentType.TEXT:
         return text
     media = "" if message.media is None else f" {to_cell(message.media.uri)}"
     return f"<{message.content_type.value}{media}>{text and ' '}{text}"
 
 
-def _event(event: MessageEvent) -> str:
+def _event(event: library.MessageEvent) -> str:
     match event.kind:
         case "edited":
             text = f"edited {to_cell(event.message_id)}"

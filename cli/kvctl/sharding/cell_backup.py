@@ -14,6 +14,7 @@ from contextlib import AsyncExitStack, aclosing, contextmanager, suppress
 from pathlib import Path
 from typing import TYPE_CHECKING
 
+from kvctl import library
 from kvctl.cluster.connection import connect_async
 from kvctl.exit_codes import ExitCode
 from kvctl.failure import Failure, refuse
@@ -25,9 +26,7 @@ from kvraft.process.directories import fsync_directory
 from kvraft.process.tasks import gather_or_cancel
 
 if TYPE_CHECKING:
-    from kvraft.client import BackupChunk, Cell, Client, SyncClient
-
-    _Pages = AsyncGenerator[tuple[BackupChunk], None]
+    _Pages = AsyncGenerator[tuple[library.BackupChunk], None]
 
 HOLD_S = 10.0
 """The hold expires after this time if kvctl dies. It normally ends within milliseconds."""
@@ -56,7 +55,7 @@ def _sync(directory: Path) -> None:
         fsync_directory(directory)
 
 
-def availability(client: SyncClient) -> tuple[list[Cell], list[int]]:
+def availability(client: library.SyncClient) -> tuple[list[library.Cell], list[int]]:
     """Returns the available cells, and the IDs of those that are still unavailable after `OUTAGE_S`."""
     deadline_s = time.monotonic() + OUTAGE_S
     while True:
@@ -68,7 +67,7 @@ def availability(client: SyncClient) -> tuple[list[Cell], list[int]]:
 
 
 async def save_cells(
-    settings: Settings, directory: Path, key: bytes | None, tell: Tell, only: Sequence[Cell] = ()
+    settings: Settings, directory: Path, key: bytes | None, tell: Tell, only: Sequence[library.Cell] = ()
 ) -> tuple[int, list[int]]:
     """Writes one file for each cell, and returns the ID of the hold and the cells. With `only`, the backup is
     partial. Raises Failure."""
@@ -86,7 +85,7 @@ async def save_cells(
         firsts = await (_firsts(streams) if only else _begin(client, hold_id, streams))
         progress = dict.fromkeys(streams, 0.0)
 
-        async def save(cell_id: int, first: BackupChunk) -> None:
+        async def save(cell_id: int, first: library.BackupChunk) -> None:
             with open_output(directory / file_name(cell_id), is_private=True, may_compress=False) as out:
                 out.write(first.data)
                 async for (chunk,) in streams[cell_id]:
@@ -98,22 +97,22 @@ async def save_cells(
     return hold_id, list(streams)
 
 
-async def _firsts(streams: dict[int, _Pages]) -> list[BackupChunk]:
+async def _firsts(streams: dict[int, _Pages]) -> list[library.BackupChunk]:
     """Reads the first chunk of each stream, which opens its read snapshot."""
     return [page[0] for page in await gather_or_cancel(map(anext, streams.values()))]
 
 
-async def _begin(client: Client, hold_id: int, streams: dict[int, _Pages]) -> list[BackupChunk]:
+async def _begin(
+    client: library.Client, hold_id: int, streams: dict[int, _Pages]
+) -> list[library.BackupChunk]:
     """Reads the first chunk of each stream during a hold."""
-    from kvraft.client import KvraftError
-
     try:
         held = await client.cells.hold(hold_id, HOLD_S)
         if [cell.cell_id for cell in held.shard_map.live_cells] != list(streams):
             refuse("a cell was added or removed during the backup; run it again", "BACKUP_INCONSISTENT")
         firsts = await _firsts(streams)
     except BaseException:
-        with suppress(KvraftError):
+        with suppress(library.KvraftError):
             await client.cells.hold(hold_id, 0)
         raise
     if not (await client.cells.hold(hold_id, 0)).held:

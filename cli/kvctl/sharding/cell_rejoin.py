@@ -5,45 +5,40 @@ from __future__ import annotations
 import time
 from collections.abc import Callable, Iterator
 from contextlib import suppress
-from typing import TYPE_CHECKING
 
+from kvctl import library
 from kvctl.printing.output import warn
 from kvctl.sharding.shard_plan import ids_text
 from kvraft.api.shard_ranges import format_ranges
 from kvraft.api.upgrades import SERVED_LEVEL
-
-if TYPE_CHECKING:
-    from kvraft.client import CellRestore, SyncClient
 
 POLL_S, REMINDER_S = 0.2, 10.0
 CHECKS_S = 15.0
 """How long the cluster may take to find that the cell's earlier nodes are down."""
 
 
-def check_reachable(client: SyncClient) -> None:
+def check_reachable(client: library.SyncClient) -> None:
     """Fails within --timeout if no node responds; the approval would wait `CHECKS_S` longer."""
-    from kvraft.client import PermissionDenied
-
-    with suppress(PermissionDenied):
+    with suppress(library.PermissionDenied):
         client.cluster.status()
 
 
-def wait(client: SyncClient, cell_id: int, incarnation: int, approve: Callable[[], object]) -> CellRestore:
+def wait(
+    client: library.SyncClient, cell_id: int, incarnation: int, approve: Callable[[], object]
+) -> library.CellRestore:
     """Returns once the cell serves and every available cell has repaired its references, or once only a
     finalization is missing for that."""
-    from kvraft.client import DeadlineExceeded, Unavailable
-
     reminder_s = time.monotonic() + REMINDER_S
     while True:
         restore = None
-        with suppress(Unavailable, DeadlineExceeded):
+        with suppress(library.Unavailable, library.DeadlineExceeded):
             restore = client.cells.last_restore(cell_id)
         if restore is not None and (restore.waiting or restore.incarnation < incarnation):
             restore = None
         if restore is not None and (not restore.repairing_cell_ids or needs_finalization(client)):
             return restore
         if time.monotonic() >= reminder_s:
-            with suppress(Unavailable, DeadlineExceeded):
+            with suppress(library.Unavailable, library.DeadlineExceeded):
                 if restore is None:
                     approve()  # its leader may have changed
                 down = [each.cell.cell_id for each in client.cells.list() if each.error]
@@ -54,16 +49,14 @@ def wait(client: SyncClient, cell_id: int, incarnation: int, approve: Callable[[
         time.sleep(POLL_S)
 
 
-def needs_finalization(client: SyncClient) -> bool:
+def needs_finalization(client: library.SyncClient) -> bool:
     """Returns whether a cell is known to be below the feature level from which it serves and repairs."""
-    from kvraft.client import DeadlineExceeded, Unavailable
-
-    with suppress(Unavailable, DeadlineExceeded):
+    with suppress(library.Unavailable, library.DeadlineExceeded):
         return any(0 < each.feature_level < SERVED_LEVEL for each in client.cells.list())
     return False
 
 
-def _remind(cell_id: int, restore: CellRestore | None, down: list[int]) -> None:
+def _remind(cell_id: int, restore: library.CellRestore | None, down: list[int]) -> None:
     if restore is not None:
         warn(f"cell {cell_id} is available; cells still repairing: {ids_text(restore.repairing_cell_ids)}")
     elif down:
@@ -72,7 +65,7 @@ def _remind(cell_id: int, restore: CellRestore | None, down: list[int]) -> None:
         warn(f"cell {cell_id} is still rejoining")
 
 
-def report(restore: CellRestore) -> Iterator[str]:
+def report(restore: library.CellRestore) -> Iterator[str]:
     """Yields the lines for a cell that has rejoined."""
     cell_id, since = restore.cell_id, restore.state_time.isoformat(timespec="seconds")
     yield f"cell {cell_id} has rejoined as incarnation {restore.incarnation}"

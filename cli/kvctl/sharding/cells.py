@@ -5,10 +5,11 @@ from __future__ import annotations
 import time
 from collections.abc import Callable, Collection, Iterator, Mapping
 from contextlib import AbstractContextManager
-from typing import TYPE_CHECKING, TypeVar
+from typing import TypeVar
 
 import click
 
+from kvctl import library
 from kvctl.cluster.connection import PROBE_S, connect
 from kvctl.cluster.endpoints import answering
 from kvctl.failure import refuse, unavailable_error
@@ -17,10 +18,7 @@ from kvctl.settings import Settings
 from kvraft.api.limits import PAGE_SIZE_MAX
 from kvraft.api.shards import CELL_ID_MAX
 
-if TYPE_CHECKING:
-    from kvraft.client import Alarm, Cell, KvraftError, QueuePage, SessionPage, ShardMap, Status, SyncClient
-
-PageT = TypeVar("PageT", "QueuePage", "SessionPage")
+PageT = TypeVar("PageT", "library.QueuePage", "library.SessionPage")
 
 CELL_ID = click.IntRange(0, CELL_ID_MAX)
 cell_option = click.option(
@@ -32,29 +30,30 @@ cell_option = click.option(
 )
 
 
-def known_map(client: SyncClient) -> ShardMap:
+def known_map(client: library.SyncClient) -> library.ShardMap:
     """Returns an endpoint's copy of the shard map, which needs no leader. It is empty if not sharded."""
     return client.cells.shard_map(linearizable=False)
 
 
 def map_if_available(
-    client: SyncClient, answers: Mapping[str, Status | KvraftError], *, is_required: bool = False
-) -> ShardMap:
+    client: library.SyncClient,
+    answers: Mapping[str, library.Status | library.KvraftError],
+    *,
+    is_required: bool = False,
+) -> library.ShardMap:
     """Returns an endpoint's copy of the map, without delaying the status of a cluster that is down."""
-    from kvraft.client import KvraftError, ShardMap
-
     if not answering(answers):
-        return ShardMap()
+        return library.ShardMap()
     try:
         return (client if is_required else client.with_timeout(PROBE_S)).cells.shard_map(linearizable=False)
-    except KvraftError as error:
+    except library.KvraftError as error:
         if is_required:
             raise
         warn(f"cannot read the shard map ({error.reason}); the cluster may have other cells")
-        return ShardMap()
+        return library.ShardMap()
 
 
-def sharded_map(client: SyncClient) -> ShardMap:
+def sharded_map(client: library.SyncClient) -> library.ShardMap:
     """Returns the current shard map. Raises Failure if the cluster is not sharded."""
     shard_map = client.cells.shard_map()
     if not shard_map.is_sharded:
@@ -62,7 +61,7 @@ def sharded_map(client: SyncClient) -> ShardMap:
     return shard_map
 
 
-def find_cell(shard_map: ShardMap, cell_id: int) -> Cell:
+def find_cell(shard_map: library.ShardMap, cell_id: int) -> library.Cell:
     """Returns a cell that has not been removed. Raises Failure."""
     cell = next((each for each in shard_map.live_cells if each.cell_id == cell_id), None)
     if cell is None:
@@ -70,7 +69,7 @@ def find_cell(shard_map: ShardMap, cell_id: int) -> Cell:
     return cell
 
 
-def endpoints_of(cell: Cell) -> str:
+def endpoints_of(cell: library.Cell) -> str:
     """Returns a cell's client addresses. Raises Failure if the map has none, as after a restore."""
     if not cell.endpoints:
         raise unavailable_error(
@@ -79,12 +78,12 @@ def endpoints_of(cell: Cell) -> str:
     return ",".join(cell.endpoints)
 
 
-def connect_cell(settings: Settings, cell: Cell) -> AbstractContextManager[SyncClient]:
+def connect_cell(settings: Settings, cell: library.Cell) -> AbstractContextManager[library.SyncClient]:
     """Connects to the nodes of one cell."""
     return connect(settings, endpoints=endpoints_of(cell))
 
 
-def selected(shard_map: ShardMap, cell_id: int | None) -> list[Cell | None]:
+def selected(shard_map: library.ShardMap, cell_id: int | None) -> list[library.Cell | None]:
     """Returns the given cell, or all cells. None stands for an unsharded cluster, which is cell 0."""
     if not shard_map.is_sharded and not cell_id:
         return [None]
@@ -92,8 +91,8 @@ def selected(shard_map: ShardMap, cell_id: int | None) -> list[Cell | None]:
 
 
 def each_cell(
-    settings: Settings, client: SyncClient, cell_id: int | None = None
-) -> Iterator[tuple[int | None, SyncClient]]:
+    settings: Settings, client: library.SyncClient, cell_id: int | None = None
+) -> Iterator[tuple[int | None, library.SyncClient]]:
     """Yields the ID of each selected cell with a client for it, or None and `client` if not sharded."""
     for cell in selected(known_map(client), cell_id):
         if cell is None:
@@ -103,7 +102,9 @@ def each_cell(
                 yield cell.cell_id, own
 
 
-def cells_of(answers: Mapping[str, Status | KvraftError], shard_map: ShardMap) -> dict[str, int | None]:
+def cells_of(
+    answers: Mapping[str, library.Status | library.KvraftError], shard_map: library.ShardMap
+) -> dict[str, int | None]:
     """Returns the cell of each endpoint, or None if the map does not show it."""
     by_address = {
         address: cell.cell_id
@@ -119,17 +120,20 @@ def cells_of(answers: Mapping[str, Status | KvraftError], shard_map: ShardMap) -
 
 
 def without_other_cells(
-    answers: Mapping[str, Status | KvraftError], shard_map: ShardMap, cell_id: int | None
-) -> dict[str, Status | KvraftError]:
+    answers: Mapping[str, library.Status | library.KvraftError],
+    shard_map: library.ShardMap,
+    cell_id: int | None,
+) -> dict[str, library.Status | library.KvraftError]:
     """Omits the endpoints that belong to another cell than the given one."""
     cells = cells_of(answers, shard_map)
     return {each: answers[each] for each in answers if cell_id is None or cells[each] in (cell_id, None)}
 
 
-def alarms_of_cells(client: SyncClient, cell_id: int | None = None) -> list[tuple[int | None, Alarm]]:
+def alarms_of_cells(
+    client: library.SyncClient, cell_id: int | None = None
+) -> list[tuple[int | None, library.Alarm]]:
     """Returns the alarms that concern the given cell or all cells, with their IDs if those are known. Raises
     KvraftError if the caller may not check the cells."""
-    from kvraft.client import KvraftError, PermissionDenied
     from kvraft.client.cell_health import LIST_S, cell_alarms, unlisted_alarm
 
     if not known_map(client).is_sharded:
@@ -137,9 +141,9 @@ def alarms_of_cells(client: SyncClient, cell_id: int | None = None) -> list[tupl
     started_s = time.monotonic()
     try:
         listed = client.with_timeout(LIST_S).cells.list()
-    except PermissionDenied:
+    except library.PermissionDenied:
         raise
-    except KvraftError as error:
+    except library.KvraftError as error:
         return [(None, unlisted_alarm(error))]
     statuses = [each for each in listed if cell_id in (None, each.cell.cell_id)]
     return [*cell_alarms(statuses, time.monotonic() - started_s)]

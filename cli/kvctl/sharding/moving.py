@@ -5,10 +5,11 @@ from __future__ import annotations
 import time
 from collections.abc import Sequence
 from contextlib import ExitStack
-from typing import TYPE_CHECKING, NoReturn
+from typing import NoReturn
 
 import click
 
+from kvctl import library
 from kvctl.arguments.options import combined
 from kvctl.exit_codes import ExitCode
 from kvctl.failure import Failure
@@ -18,10 +19,6 @@ from kvctl.settings import Settings
 from kvctl.sharding.cells import connect_cell
 from kvctl.sharding.shard_plan import MOVE_SHARDS, PlannedMove, moves_to, shards_text
 from kvraft.api.shards import MOVE_SHARDS_MAX
-
-if TYPE_CHECKING:
-    from kvraft.client import Cell, ShardMap, SyncClient
-
 
 POLL_S = 0.05
 HEALTH_S = 2.0
@@ -56,14 +53,14 @@ class Mover:
     """Applies moves, with at most one queued for each source, so that an interrupted run stops soon."""
 
     def __init__(
-        self, settings: Settings, client: SyncClient, *, max_retries: int, ignore_alarms: bool
+        self, settings: Settings, client: library.SyncClient, *, max_retries: int, ignore_alarms: bool
     ) -> None:
         self._settings = settings
         self._client = client
         self._max_retries = max_retries
         self._ignore_alarms = ignore_alarms
         self._connections = ExitStack()
-        self._clients: dict[Cell, SyncClient] = {}
+        self._clients: dict[library.Cell, library.SyncClient] = {}
         self._checked_s = float("-inf")
         self._has_changed = False
 
@@ -74,7 +71,7 @@ class Mover:
         """Closes the cells' connections. They do not get the error, or they would blame their endpoints."""
         self._connections.close()
 
-    def check_health(self, shard_map: ShardMap, moves: Sequence[PlannedMove]) -> None:
+    def check_health(self, shard_map: library.ShardMap, moves: Sequence[PlannedMove]) -> None:
         """Raises Failure if a cell is unreachable or has an alarm. Does nothing if it ran recently.
 
         A space alarm counts only in a cell that the remaining moves may grow."""
@@ -113,7 +110,9 @@ class Mover:
         skipped = f"; {len(destinations) - total:,} had already moved" if total < len(destinations) else ""
         show(self._settings, summary, f"moved {total:,} shard{'' if total == 1 else 's'}{skipped}")
 
-    def _check_moves(self, shard_map: ShardMap, destinations: dict[int, int], queued: set[int]) -> None:
+    def _check_moves(
+        self, shard_map: library.ShardMap, destinations: dict[int, int], queued: set[int]
+    ) -> None:
         moving = {shard for move in shard_map.moves for shard in move.shards}
         for shard in sorted(queued - moving):
             if shard_map.owners[shard] != destinations[shard]:
@@ -131,14 +130,12 @@ class Mover:
             if move.destination == destinations.get(move.first_shard):
                 queued.update(destinations.keys() & set(move.shards))
 
-    def _alarm(self, cell: Cell, ignored: Sequence[str]) -> str:
-        from kvraft.client import KvraftError
-
+    def _alarm(self, cell: library.Cell, ignored: Sequence[str]) -> str:
         if cell not in self._clients:
             self._clients[cell] = self._connections.enter_context(connect_cell(self._settings, cell))
         try:
             alarms = self._clients[cell].cluster.alarms()
-        except KvraftError as error:
+        except library.KvraftError as error:
             return f"may have alarms, but they cannot be read from here: {error}"
         alarm = next((each for each in alarms if not each.advisory and each.kind not in ignored), None)
         return f"has the alarm {alarm.kind} on node {alarm.member_id}: {alarm.message}" if alarm else ""
@@ -153,21 +150,21 @@ class Mover:
         raise Failure(f"{problem}. {outcome}.", exit_code=ExitCode.NOT_FOUND, reason=reason, applied=applied)
 
 
-def _left(shard_map: ShardMap, destinations: dict[int, int]) -> int:
+def _left(shard_map: library.ShardMap, destinations: dict[int, int]) -> int:
     return sum(shard_map.owners[shard] != cell_id for shard, cell_id in destinations.items())
 
 
-def _growing(shard_map: ShardMap, moves: Sequence[PlannedMove]) -> set[int]:
+def _growing(shard_map: library.ShardMap, moves: Sequence[PlannedMove]) -> set[int]:
     """Returns the destinations of the remaining moves."""
     pairs = {(shard_map.owners[shard], move.destination) for move in moves for shard in move.shards}
     return {destination for source, destination in pairs if source != destination}
 
 
-def _running(shard_map: ShardMap, destinations: dict[int, int]) -> bool:
+def _running(shard_map: library.ShardMap, destinations: dict[int, int]) -> bool:
     return any(shard in destinations for move in shard_map.moves for shard in move.shards)
 
 
-def _next_moves(shard_map: ShardMap, moves: Sequence[PlannedMove]) -> list[PlannedMove]:
+def _next_moves(shard_map: library.ShardMap, moves: Sequence[PlannedMove]) -> list[PlannedMove]:
     """Returns the next move of each idle source. Shards of a planned move may have moved separately."""
     busy = {move.source for move in shard_map.moves}
     moving = {shard for move in shard_map.moves for shard in move.shards}

@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 from dataclasses import asdict
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import click
 
+from kvctl import library
 from kvctl.arguments.options import combined
 from kvctl.cluster.connection import connect
 from kvctl.printing.output import Columns, Table, show
@@ -15,10 +16,6 @@ from kvctl.sharding.cells import CELL_ID, find_cell, sharded_map
 from kvctl.sharding.shard_plan import ids_text, outside_region
 from kvraft.api.shard_ranges import span_text
 from kvraft.api.shards import REGION_RULE, is_region
-
-if TYPE_CHECKING:
-    from kvraft.client import ShardMap
-
 
 arguments = combined(
     click.argument("region", required=False), click.option("--clear", is_flag=True, help="Remove the label.")
@@ -57,7 +54,7 @@ def label_cell(settings: Settings, *, cell_id: int, region: str | None, clear: b
     show(settings, find_cell(shard_map, cell_id), done, notes=[note] if strays else [])
 
 
-def report(shard_map: ShardMap) -> list[dict[str, Any]]:
+def report(shard_map: library.ShardMap) -> list[dict[str, Any]]:
     """Returns each labeled range, the cells of its region, and how many of its shards are elsewhere."""
     outside = set(outside_region(shard_map, shard_map.owners))
     return [
@@ -70,7 +67,7 @@ def report(shard_map: ShardMap) -> list[dict[str, Any]]:
     ]
 
 
-def tables(shard_map: ShardMap) -> list[str | Table[Any]]:
+def tables(shard_map: library.ShardMap) -> list[str | Table[Any]]:
     """Returns `report` as text, or nothing if no shard has a label."""
     columns: Columns[dict[str, Any]] = {
         "SHARDS": lambda row: span_text(row["first_shard"], row["shard_count"]),

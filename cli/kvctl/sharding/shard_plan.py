@@ -7,14 +7,12 @@ from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, fields
 from itertools import groupby
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
+from kvctl import library
 from kvraft.api import text_files
 from kvraft.api.shard_ranges import span_text
 from kvraft.api.shards import CELL_ID_MAX, MOVE_SHARDS_MAX, SHARDS
-
-if TYPE_CHECKING:
-    from kvraft.client import ShardMap
 
 MOVE_SHARDS = 16
 """Default size of a move. Its shards are paused together."""
@@ -65,7 +63,7 @@ class Plan:
             owners[move.shards.start : move.shards.stop] = [move.destination] * move.shard_count
         return owners
 
-    def conflict(self, shard_map: ShardMap) -> str:
+    def conflict(self, shard_map: library.ShardMap) -> str:
         """Returns why the plan is stale, or an empty string. A partly applied plan is not stale."""
         if (now_open := open_cells(shard_map)) != self.open_cells:
             return f"the open cells are now {ids_text(now_open)}, not {ids_text(self.open_cells)}"
@@ -82,31 +80,31 @@ class Plan:
         return ""
 
 
-def open_cells(shard_map: ShardMap) -> tuple[int, ...]:
+def open_cells(shard_map: library.ShardMap) -> tuple[int, ...]:
     """Returns the cells that can receive shards."""
     return cells_for(shard_map, "")
 
 
-def cells_for(shard_map: ShardMap, region: str) -> tuple[int, ...]:
+def cells_for(shard_map: library.ShardMap, region: str) -> tuple[int, ...]:
     """Returns the cells that can receive the shards of a region. Shards without one can go to any."""
     return tuple(
         cell.cell_id for cell in shard_map.cells if cell.state == "open" and region in ("", cell.region)
     )
 
 
-def shard_regions(shard_map: ShardMap) -> list[str]:
+def shard_regions(shard_map: library.ShardMap) -> list[str]:
     """Returns the region of each shard, which is empty if it has none."""
     return [shard_map.region_of_shard(shard) for shard in range(SHARDS)]
 
 
-def outside_region(shard_map: ShardMap, owners: Sequence[int]) -> list[int]:
+def outside_region(shard_map: library.ShardMap, owners: Sequence[int]) -> list[int]:
     """Returns the shards that these owners would hold outside their region."""
     regions = {cell.cell_id: cell.region for cell in shard_map.cells}
     labeled = ((shard, each.region) for each in shard_map.regions for shard in each.shards)
     return [shard for shard, region in labeled if regions.get(owners[shard]) != region]
 
 
-def balance(shard_map: ShardMap, move_shards: int = MOVE_SHARDS) -> Plan:
+def balance(shard_map: library.ShardMap, move_shards: int = MOVE_SHARDS) -> Plan:
     """Plans as even a spread over the open cells as the regions allow, and moves as few shards as possible.
     Each cell gives up its highest shards, which keeps ranges contiguous."""
     owners, counts = shard_map.owners, Counter(shard_map.owners)
@@ -132,12 +130,12 @@ def balance(shard_map: ShardMap, move_shards: int = MOVE_SHARDS) -> Plan:
     return plan_of(shard_map, destinations, move_shards)
 
 
-def drain(shard_map: ShardMap, cell_id: int, move_shards: int = MOVE_SHARDS) -> Plan:
+def drain(shard_map: library.ShardMap, cell_id: int, move_shards: int = MOVE_SHARDS) -> Plan:
     """Plans to move all shards off one cell. No other shard moves."""
     return relocate(shard_map, shard_map.shards_of(cell_id), move_shards)
 
 
-def relocate(shard_map: ShardMap, leaving: Sequence[int], move_shards: int = MOVE_SHARDS) -> Plan:
+def relocate(shard_map: library.ShardMap, leaving: Sequence[int], move_shards: int = MOVE_SHARDS) -> Plan:
     """Plans to give shards to the other open cells of their regions that have the fewest. It leaves out those
     that have no such cell; the cluster refuses the drain or the label that would need one."""
     counts, destinations = Counter(shard_map.owners), dict[int, int]()
@@ -149,7 +147,7 @@ def relocate(shard_map: ShardMap, leaving: Sequence[int], move_shards: int = MOV
     return plan_of(shard_map, destinations, move_shards)
 
 
-def _by_region(shard_map: ShardMap, shards: Iterable[int]) -> dict[str, list[int]]:
+def _by_region(shard_map: library.ShardMap, shards: Iterable[int]) -> dict[str, list[int]]:
     """Groups shards. Those without a region come last, because they can take any remaining place."""
     region_of = shard_regions(shard_map).__getitem__
     return {name: list(run) for name, run in groupby(sorted(shards, key=region_of, reverse=True), region_of)}
@@ -164,7 +162,7 @@ def _fill(counts: Counter[int], cell_ids: Sequence[int], shard_count: int) -> li
     return chosen
 
 
-def plan_of(shard_map: ShardMap, destinations: Mapping[int, int], move_shards: int) -> Plan:
+def plan_of(shard_map: library.ShardMap, destinations: Mapping[int, int], move_shards: int) -> Plan:
     """Returns the plan that takes shards to their destinations."""
     moves = moves_to(shard_map.owners, destinations, move_shards)
     return Plan(open_cells(shard_map), tuple(ranges_of(shard_map.owners)), moves)
@@ -243,7 +241,7 @@ def shards_text(shards: range) -> str:
     return f"shard{'' if len(shards) == 1 else 's'} {span_text(shards.start, len(shards))}"
 
 
-def region_text(shard_map: ShardMap, shard: int) -> str:
+def region_text(shard_map: library.ShardMap, shard: int) -> str:
     return f"shard {shard} belongs in region {shard_map.region_of_shard(shard)}"
 
 

@@ -5,16 +5,14 @@ from __future__ import annotations
 import math
 from collections.abc import Sequence
 from dataclasses import asdict
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
+from kvctl import library
 from kvctl.failure import refuse
 from kvctl.printing.output import Columns, Table, warn
 from kvctl.sharding.weighted_plan import Measure, Weights
 from kvraft.api.shards import SHARDS
 from kvraft.api.units import size_text
-
-if TYPE_CHECKING:
-    from kvraft.client import CellStatus, CellUsage, ShardMap, SyncClient
 
 MEASURES = {
     "bytes": Measure("SIZE", "size_bytes", lambda value: size_text(round(value)), "", negligible=1 << 20),
@@ -22,7 +20,7 @@ MEASURES = {
 }
 
 
-def weights(client: SyncClient, shard_map: ShardMap, by: str, period_s: float) -> Weights:
+def weights(client: library.SyncClient, shard_map: library.ShardMap, by: str, period_s: float) -> Weights:
     """Reads the figures of every cell. Raises Failure if a plan cannot rely on them."""
     usages = [client.cells.usage(cell.cell_id) for cell in shard_map.live_cells]
     for usage in usages:
@@ -54,21 +52,19 @@ def weights(client: SyncClient, shard_map: ShardMap, by: str, period_s: float) -
     )
 
 
-def available(client: SyncClient, cells: Sequence[CellStatus]) -> list[CellUsage]:
+def available(client: library.SyncClient, cells: Sequence[library.CellStatus]) -> list[library.CellUsage]:
     """Returns the figures of the cells that can report them."""
-    from kvraft.client import KvraftError
-
     usages = []
     for cell_id in (each.cell.cell_id for each in cells if not each.error):
         try:
             usages.append(client.cells.usage(cell_id))
-        except KvraftError as error:
+        except library.KvraftError as error:
             warn(f"cannot read the size and load of cell {cell_id} ({error.reason})")
     return usages
 
 
 def report(
-    shard_map: ShardMap, usages: Sequence[CellUsage], top: int | None, by: str
+    shard_map: library.ShardMap, usages: Sequence[library.CellUsage], top: int | None, by: str
 ) -> tuple[dict[str, object], list[str | Table[Any]]]:
     """Returns the figures of the cells, and of the `top` shards, as JSON fields and as text."""
     regions = {cell.cell_id: cell.region for cell in shard_map.cells}

@@ -12,15 +12,12 @@ from collections import Counter
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from itertools import groupby
-from typing import TYPE_CHECKING
 
+from kvctl import library
 from kvctl.sharding import shard_plan
 from kvctl.sharding.shard_plan import MOVE_SHARDS, Plan
 from kvraft.api.shards import SHARDS
 from kvraft.api.units import size_text
-
-if TYPE_CHECKING:
-    from kvraft.client import ShardMap
 
 _SHARD_COST = 0.25
 """What each shard adds to the cost of a move, which is 1. It keeps idle shards from moving with busy ones."""
@@ -80,7 +77,7 @@ class Outcome:
 
 
 def balance(
-    shard_map: ShardMap, weights: Weights, tolerance: float, move_shards: int = MOVE_SHARDS
+    shard_map: library.ShardMap, weights: Weights, tolerance: float, move_shards: int = MOVE_SHARDS
 ) -> Outcome:
     """Plans the moves that drains and regions require, and those that bring every cell within `tolerance` (a
     fraction) of its target. Raises NoSpaceError."""
@@ -105,7 +102,9 @@ def balance(
 
 
 class _Planner:
-    def __init__(self, shard_map: ShardMap, weights: Weights, tolerance: float, move_shards: int) -> None:
+    def __init__(
+        self, shard_map: library.ShardMap, weights: Weights, tolerance: float, move_shards: int
+    ) -> None:
         self._map, self._weights = shard_map, weights
         self._tolerance, self._move_shards = tolerance, move_shards
         self._regions = shard_plan.shard_regions(shard_map)
