@@ -19,12 +19,12 @@ from kvraft.client.results import Header
 from kvraft.client.users.commands import write
 from kvraft.client.users.keep import KEEP, Keep
 from kvraft.client.wire.failover import Failover
-from kvraft.client.wire.method import Method
+from kvraft.client.wire.method import rpc
 from kvraft.client.wire.pipeline import Pipeline
 from kvraft.v1 import auth_pb2
 
-_WHO_AM_I = Method("/kvraft.v1.AuthService/WhoAmI", auth_pb2.WhoAmIResponse.FromString)
-_GET = Method("/kvraft.v1.AuthService/GetAuth", auth_pb2.GetAuthResponse.FromString)
+_WHO_AM_I = rpc(auth_pb2.WhoAmIResponse)
+_GET = rpc(auth_pb2.GetAuthResponse)
 _NEW_ISSUER = auth_pb2.Issuer(operations_per_second=100, login_time_claim="auth_time")
 """The defaults, which a cluster at feature level 8 does not apply itself."""
 MessageT = TypeVar("MessageT", bound=Message)

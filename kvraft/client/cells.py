@@ -15,22 +15,10 @@ from kvraft.client.shard_map import CellStatus, CellUsage, HoldResult, ShardMap
 from kvraft.client.wire.attempts import is_retried
 from kvraft.client.wire.cell_map import SHARD_MAP
 from kvraft.client.wire.failover import Failover
-from kvraft.client.wire.method import Method
+from kvraft.client.wire.method import rpc
 from kvraft.client.wire.status import UNIMPLEMENTED, error_of_attempt
 from kvraft.v1 import cell_pb2
 
-_LIST = Method("/kvraft.v1.CellService/ListCells", cell_pb2.ListCellsResponse.FromString)
-_ADD = Method("/kvraft.v1.CellService/AddCell", cell_pb2.AddCellResponse.FromString)
-_REJOIN = Method("/kvraft.v1.CellService/RejoinCell", cell_pb2.RejoinCellResponse.FromString)
-_RESTORE = Method("/kvraft.v1.CellService/GetCellRestore", cell_pb2.GetCellRestoreResponse.FromString)
-_DRAIN = Method("/kvraft.v1.CellService/DrainCell", cell_pb2.DrainCellResponse.FromString)
-_REMOVE = Method("/kvraft.v1.CellService/RemoveCell", cell_pb2.RemoveCellResponse.FromString)
-_MOVE = Method("/kvraft.v1.CellService/MoveShards", cell_pb2.MoveShardsResponse.FromString)
-_ABORT = Method("/kvraft.v1.CellService/AbortMove", cell_pb2.AbortMoveResponse.FromString)
-_LABEL = Method("/kvraft.v1.CellService/LabelCell", cell_pb2.LabelCellResponse.FromString)
-_LABEL_SHARDS = Method("/kvraft.v1.CellService/LabelShards", cell_pb2.LabelShardsResponse.FromString)
-_USAGE = Method("/kvraft.v1.CellService/GetShardUsage", cell_pb2.GetShardUsageResponse.FromString)
-_HOLD = Method("/kvraft.v1.CellService/HoldCells", cell_pb2.HoldCellsResponse.FromString)
 HOLD_S_MAX = 60
 _POLL_S = 0.05
 
@@ -64,7 +52,7 @@ class Cells:
 
     async def list(self) -> tuple[CellStatus, ...]:
         """Returns the status of each cell, by ID. An unsharded cluster is listed as cell 0."""
-        response = await self._failover.call(_LIST, cell_pb2.ListCellsRequest())
+        response = await self._failover.call(rpc(cell_pb2.ListCellsResponse), cell_pb2.ListCellsRequest())
         return tuple(map(CellStatus.of, response.cells))
 
     async def add(self, cell_id: int, peer_addresses: Sequence[str]) -> ShardMap:
@@ -72,7 +60,7 @@ class Cells:
         sharded, which cannot be undone. For an existing cell, it records new addresses."""
         check_number("cell_id", cell_id, 1, CELL_ID_MAX)
         request = cell_pb2.AddCellRequest(cell_id=cell_id, peer_addresses=peer_addresses)
-        return ShardMap.of((await self._failover.call(_ADD, request)).shard_map)
+        return ShardMap.of((await self._failover.call(rpc(cell_pb2.AddCellResponse), request)).shard_map)
 
     async def rejoin(
         self, cell_id: int, peer_addresses: Sequence[str] = (), *, allow_empty_shards: bool = False
@@ -85,25 +73,27 @@ class Cells:
         request = cell_pb2.RejoinCellRequest(
             cell_id=cell_id, peer_addresses=peer_addresses, allow_empty_shards=allow_empty_shards
         )
-        return (await self._failover.call(_REJOIN, request)).incarnation
+        return (await self._failover.call(rpc(cell_pb2.RejoinCellResponse), request)).incarnation
 
     async def last_restore(self, cell_id: int) -> CellRestore | None:
         """Returns the progress and the losses of a cell's last rejoin, or None if there was none."""
         check_number("cell_id", cell_id, 0, CELL_ID_MAX)
-        response = await self._failover.call(_RESTORE, cell_pb2.GetCellRestoreRequest(cell_id=cell_id))
+        response = await self._failover.call(
+            rpc(cell_pb2.GetCellRestoreResponse), cell_pb2.GetCellRestoreRequest(cell_id=cell_id)
+        )
         return CellRestore.of(response.restore) if response.HasField("restore") else None
 
     async def drain(self, cell_id: int, undo: bool = False) -> ShardMap:
         """Marks a cell as draining, so that it receives no shards, or with `undo` as open. Moves nothing."""
         check_number("cell_id", cell_id, 0, CELL_ID_MAX)
         request = cell_pb2.DrainCellRequest(cell_id=cell_id, undo=undo)
-        return ShardMap.of((await self._failover.call(_DRAIN, request)).shard_map)
+        return ShardMap.of((await self._failover.call(rpc(cell_pb2.DrainCellResponse), request)).shard_map)
 
     async def remove(self, cell_id: int) -> ShardMap:
         """Removes a draining cell that owns no shards. Its ID can never be used again."""
         check_number("cell_id", cell_id, 0, CELL_ID_MAX)
         request = cell_pb2.RemoveCellRequest(cell_id=cell_id)
-        return ShardMap.of((await self._failover.call(_REMOVE, request)).shard_map)
+        return ShardMap.of((await self._failover.call(rpc(cell_pb2.RemoveCellResponse), request)).shard_map)
 
     async def move(
         self, first_shard: int, destination: int, count: int = 1, *, ignore_region: bool = False
@@ -116,32 +106,32 @@ class Cells:
         request = cell_pb2.MoveShardsRequest(
             first_shard=first_shard, shard_count=count, destination=destination, ignore_region=ignore_region
         )
-        return ShardMap.of((await self._failover.call(_MOVE, request)).shard_map)
+        return ShardMap.of((await self._failover.call(rpc(cell_pb2.MoveShardsResponse), request)).shard_map)
 
     async def abort(self, shard: int) -> ShardMap:
         """Cancels the move that includes a shard, unless it is committed."""
         check_number("shard", shard, 0, SHARDS - 1)
         request = cell_pb2.AbortMoveRequest(shard=shard)
-        return ShardMap.of((await self._failover.call(_ABORT, request)).shard_map)
+        return ShardMap.of((await self._failover.call(rpc(cell_pb2.AbortMoveResponse), request)).shard_map)
 
     async def label(self, cell_id: int, region: str) -> ShardMap:
         """Sets the region of a cell; an empty string clears it. Moves nothing."""
         check_number("cell_id", cell_id, 0, CELL_ID_MAX)
         request = cell_pb2.LabelCellRequest(cell_id=cell_id, region=region)
-        return ShardMap.of((await self._failover.call(_LABEL, request)).shard_map)
+        return ShardMap.of((await self._failover.call(rpc(cell_pb2.LabelCellResponse), request)).shard_map)
 
     async def label_shards(self, first_shard: int, count: int, region: str) -> ShardMap:
         """Sets the region of consecutive shards; an empty string clears it. Moves nothing."""
         check_number("first_shard", first_shard, 0, SHARDS - 1)
         check_number("count", count, 1, SHARDS - first_shard)
         request = cell_pb2.LabelShardsRequest(first_shard=first_shard, shard_count=count, region=region)
-        return ShardMap.of((await self._failover.call(_LABEL_SHARDS, request)).shard_map)
+        return ShardMap.of((await self._failover.call(rpc(cell_pb2.LabelShardsResponse), request)).shard_map)
 
     async def usage(self, cell_id: int) -> CellUsage:
         """Returns the size and the recent command rate of each shard of a cell."""
         check_number("cell_id", cell_id, 0, CELL_ID_MAX)
         request = cell_pb2.GetShardUsageRequest(cell_id=cell_id)
-        return CellUsage.of(cell_id, await self._failover.call(_USAGE, request))
+        return CellUsage.of(cell_id, await self._failover.call(rpc(cell_pb2.GetShardUsageResponse), request))
 
     async def hold(self, hold_id: int, duration_s: float) -> HoldResult:
         """Pauses moves and cross-shard delivery in every cell for up to 60 s, or with a duration of 0 ends
@@ -151,7 +141,7 @@ class Cells:
         check_number("duration_s", duration_s, 0, HOLD_S_MAX)
         request = cell_pb2.HoldCellsRequest(hold_id=hold_id)
         request.duration.FromMilliseconds(max(1, round(duration_s * 1000)) if duration_s else 0)
-        response = await self._failover.call(_HOLD, request)
+        response = await self._failover.call(rpc(cell_pb2.HoldCellsResponse), request)
         return HoldResult(ShardMap.of(response.shard_map), response.held)
 
     async def wait_for_moves(self, timeout_s: float = 600.0) -> ShardMap:

@@ -26,32 +26,15 @@ from kvraft.client.conversion import convert
 from kvraft.client.errors import FailedPrecondition, KvraftError, PermissionDenied
 from kvraft.client.results import Header
 from kvraft.client.wire.failover import Failover
-from kvraft.client.wire.method import Method
+from kvraft.client.wire.method import rpc
 from kvraft.client.wire.server_stream import responses_of
 from kvraft.v1 import admin_pb2, cluster_pb2
 
 if TYPE_CHECKING:
     from kvraft.client.backup_stream import BackupStream
 
-_STATUS = Method("/kvraft.v1.ClusterService/Status", cluster_pb2.StatusResponse.FromString)
-QUOTAS = Method("/kvraft.v1.AdminService/GetQuotas", admin_pb2.GetQuotasResponse.FromString)
-_HASH_LOG = Method("/kvraft.v1.ClusterService/HashLog", cluster_pb2.HashLogResponse.FromString)
-_LARGEST = Method(
-    "/kvraft.v1.ClusterService/ListLargestOwners", cluster_pb2.ListLargestOwnersResponse.FromString
-)
-_SCAN = Method("/kvraft.v1.ClusterService/ScanState", cluster_pb2.ScanStateResponse.FromString)
-_COMPACT = Method("/kvraft.v1.ClusterService/CompactState", cluster_pb2.CompactStateResponse.FromString)
-_ADD = Method("/kvraft.v1.ClusterService/AddMember", cluster_pb2.AddMemberResponse.FromString)
-_UPDATE = Method("/kvraft.v1.ClusterService/UpdateMember", cluster_pb2.UpdateMemberResponse.FromString)
-_PROMOTE = Method("/kvraft.v1.ClusterService/PromoteMember", cluster_pb2.PromoteMemberResponse.FromString)
-_RESEED = Method("/kvraft.v1.ClusterService/ReseedMember", cluster_pb2.ReseedMemberResponse.FromString)
-_REMOVE = Method("/kvraft.v1.ClusterService/RemoveMember", cluster_pb2.RemoveMemberResponse.FromString)
-_TRANSFER = Method(
-    "/kvraft.v1.ClusterService/TransferLeadership", cluster_pb2.TransferLeadershipResponse.FromString
-)
-_FINALIZE = Method(
-    "/kvraft.v1.ClusterService/FinalizeUpgrade", cluster_pb2.FinalizeUpgradeResponse.FromString
-)
+_STATUS = rpc(cluster_pb2.StatusResponse)
+QUOTAS = rpc(admin_pb2.GetQuotasResponse)
 
 
 @dataclass(frozen=True, slots=True)
@@ -178,7 +161,7 @@ class Cluster:
         Raises KvraftError, or ValueError if `endpoint` is not one of the client's endpoints.
         """
         request = cluster_pb2.HashLogRequest(first_index=first_index, last_index=last_index)
-        return LogHash.of(await self._failover.call_at(endpoint, _HASH_LOG, request))
+        return LogHash.of(await self._failover.call_at(endpoint, rpc(cluster_pb2.HashLogResponse), request))
 
     async def largest_owners(
         self, *, limit: int = 10, on_progress: Callable[[float], None] | None = None
@@ -188,7 +171,9 @@ class Cluster:
         The client's timeout applies to each progress report. Raises KvraftError."""
         request = cluster_pb2.ListLargestOwnersRequest(limit=limit)
         last = cluster_pb2.ListLargestOwnersResponse()
-        async with aclosing(responses_of(self._failover, _LARGEST, request)) as responses:
+        async with aclosing(
+            responses_of(self._failover, rpc(cluster_pb2.ListLargestOwnersResponse), request)
+        ) as responses:
             async for last in responses:
                 if on_progress is not None:
                     on_progress(last.progress)
@@ -202,7 +187,9 @@ class Cluster:
         Raises Unavailable (DIVERGED) if the node is damaged, or another KvraftError.
         """
         last = cluster_pb2.ScanStateResponse()
-        async with aclosing(responses_of(self._failover, _SCAN, cluster_pb2.ScanStateRequest())) as responses:
+        async with aclosing(
+            responses_of(self._failover, rpc(cluster_pb2.ScanStateResponse), cluster_pb2.ScanStateRequest())
+        ) as responses:
             async for last in responses:
                 if on_progress is not None:
                     on_progress(last.progress)
@@ -216,7 +203,9 @@ class Cluster:
         or ValueError if `endpoint` is not one of the client's endpoints.
         """
         request = cluster_pb2.CompactStateRequest()
-        return Header.of((await self._failover.call_at(endpoint, _COMPACT, request)).header)
+        return Header.of(
+            (await self._failover.call_at(endpoint, rpc(cluster_pb2.CompactStateResponse), request)).header
+        )
 
     async def alarms(self) -> list[Alarm]:
         """Returns the active alarms from all endpoints, oldest first.
@@ -258,7 +247,7 @@ class Cluster:
         request = cluster_pb2.AddMemberRequest(
             client_address=client_address, peer_address=peer_address, labels=labels, standby=standby
         )
-        response = await self._failover.call(_ADD, request)
+        response = await self._failover.call(rpc(cluster_pb2.AddMemberResponse), request)
         return AddMemberResult.of(response)
 
     async def update_member(
@@ -277,30 +266,32 @@ class Cluster:
             labels=labels,
             set_labels=labels is not None,
         )
-        response = await self._failover.call(_UPDATE, request)
+        response = await self._failover.call(rpc(cluster_pb2.UpdateMemberResponse), request)
         return UpdateMemberResult.of(response)
 
     async def promote_member(self, member_id: int) -> Header:
         """Promotes a learner to voter. Raises KvraftError."""
         request = cluster_pb2.PromoteMemberRequest(member_id=member_id)
-        return Header.of((await self._failover.call(_PROMOTE, request)).header)
+        return Header.of((await self._failover.call(rpc(cluster_pb2.PromoteMemberResponse), request)).header)
 
     async def reseed_member(self, member_id: int) -> Header:
         """Allows a stopped member whose data is lost or corrupt to rejoin with an empty data directory.
         Raises KvraftError."""
         request = cluster_pb2.ReseedMemberRequest(member_id=member_id)
-        return Header.of((await self._failover.call(_RESEED, request)).header)
+        return Header.of((await self._failover.call(rpc(cluster_pb2.ReseedMemberResponse), request)).header)
 
     async def remove_member(self, member_id: int) -> Header:
         """Permanently removes a member from the cluster. Raises KvraftError."""
         request = cluster_pb2.RemoveMemberRequest(member_id=member_id)
-        return Header.of((await self._failover.call(_REMOVE, request)).header)
+        return Header.of((await self._failover.call(rpc(cluster_pb2.RemoveMemberResponse), request)).header)
 
     async def transfer_leadership(self, member_id: int = 0) -> Header:
         """Transfers leadership to another voter, by default the most up-to-date one. The response's
         `leader_id` is the new leader. Raises KvraftError."""
         request = cluster_pb2.TransferLeadershipRequest(member_id=member_id)
-        return Header.of((await self._failover.call(_TRANSFER, request)).header)
+        return Header.of(
+            (await self._failover.call(rpc(cluster_pb2.TransferLeadershipResponse), request)).header
+        )
 
     async def finalize_upgrade(self, *, dry_run: bool = False) -> FinalizeUpgradeResult:
         """Increases the cluster's feature level after all nodes are upgraded. This enables new features and
@@ -309,7 +300,7 @@ class Cluster:
         Raises RefusedError (MEMBER_TOO_OLD), which lists the outdated members, or another KvraftError.
         """
         request = cluster_pb2.FinalizeUpgradeRequest(dry_run=dry_run)
-        response = await self._failover.call(_FINALIZE, request)
+        response = await self._failover.call(rpc(cluster_pb2.FinalizeUpgradeResponse), request)
         return FinalizeUpgradeResult.of(response)
 
 

@@ -4,7 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from dataclasses import dataclass, field
-from typing import Generic, TypeVar
+from functools import cache
+from typing import Any, Generic, TypeVar
 
 from google.protobuf.message import Message
 
@@ -40,6 +41,16 @@ class Method(Generic[ResponseT]):
     @property
     def name(self) -> str:
         return self.path.rpartition("/")[2]
+
+
+@cache
+def rpc(response: type[ResponseT], *, is_keyed: bool = False) -> Method[ResponseT]:
+    """Returns the RPC that has this response, which the same proto file declares."""
+    descriptor: Any = response.DESCRIPTOR
+    methods = (each for service in descriptor.file.services_by_name.values() for each in service.methods)
+    (method,) = (each for each in methods if each.output_type is descriptor)
+    path = f"/{method.containing_service.full_name}/{method.name}"
+    return Method(path, response.FromString, is_keyed=is_keyed)
 
 
 def serialize(request: Message) -> bytes:
