@@ -19,8 +19,8 @@ from bench.peers.system import NODES
 from bench.processes import START_S
 from kvraft.api.limits import CHANGE_EVENTS_MAX, PUSH_ENTRIES_MAX
 from kvraft.client import BlockScope, Client, SyncClient
-from kvraft.client.cluster import Status
 from kvraft.client.cluster_results import Role
+from kvraft.client.status_results import Status
 from kvraft.local.auth import LocalAuth
 from kvraft.local.cells import endpoints_of
 from kvraft.local.certs import LocalCertificates

@@ -18,7 +18,7 @@ from bench.chat import generator, kvraft, offline
 from bench.chat.report import VIOLATIONS
 from bench.chat.servers import Servers
 from bench.peers.system import NODES
-from kvraft.client.cluster import Status
+from kvraft.client.status_results import Status
 
 USERS, IN_FLIGHT = 200, 50
 OFFLINE_USERS = 100

@@ -21,6 +21,8 @@ Create one client per process and event loop, after any fork, and share it betwe
 Modules:
 
     client, errors       `Client` and its exceptions
+    service              the base class of `client.kv` and its like
+    header               the metadata of a response
     results, listing     shared result types and pagination
     *_results            the types of each service that `make protos` generates
     result_names         the list of all generated types
@@ -29,6 +31,7 @@ Modules:
     arguments            argument validation based on type annotations
     lazily, releases     import of services on first use; release of held resources
     cluster, rates       status, membership, maintenance and throughput
+    alarms               the alarms in a status
     cells, shard_map     cells and shard moves
     cell_health          alarms that follow from the statuses of all cells
     cell_restore         the outcome of restoring one cell
@@ -60,10 +63,10 @@ from kvraft.client import result_names
 os.environ.setdefault("GRPC_ENABLE_FORK_SUPPORT", "false")
 
 _NAMES = {
+    "alarms": ("Alarm",),
     "auth": ("CreateTokenResult", "user_id_of"),
     "backup_stream": ("BackupChunk", "BackupStream"),
     "client": ("Client",),
-    "cluster": ("Alarm", "Status"),
     "consistency": ("AtLeast", "Consistency", "LINEARIZABLE", "Linearizable", "STALE", "Stale"),
     "errors": (
         "Aborted",
@@ -90,6 +93,7 @@ _NAMES = {
         "Unavailable",
     ),
     "grants": ("Access", "Grant", "Resource", "Users"),
+    "header": ("Header",),
     "kv.compare": ("Compare",),
     "kv.follow": ("KeySnapshot",),
     "kv.keys": ("KeyRange",),
@@ -97,15 +101,8 @@ _NAMES = {
     "kv.range_stream": ("RangeStream",),
     "kv.txn": ("RangeResult", "Txn", "TxnOperation", "TxnOperationResult", "TxnResult"),
     "kv.watch": ("Event", "EventBatch", "EventKind", "Watch"),
+    "leases.lease": ("GrantLeaseResult", "Lease"),
     "leases.leases": ("HeldLease",),
-    "leases.results": (
-        "GetLeaseResult",
-        "GrantLeaseResult",
-        "KeepAliveResult",
-        "Lease",
-        "LeasePage",
-        "RevokeLeaseResult",
-    ),
     "listing": ("Listing",),
     "messaging.changes": ("ChangeBatch", "ChangeResult", "LeaseChangesResult"),
     "messaging.history_entry": ("HistoryEntry",),
@@ -118,14 +115,13 @@ _NAMES = {
         "PushToken",
         "PushTokenList",
     ),
-    "messaging.reactions": ("ReactResult", "Reaction", "ReactionCount", "ReactionPage", "Reactions"),
+    "messaging.reactions": ("ReactResult", "Reactions"),
     "messaging.receiver": ("ReceivedMessage", "Receiver"),
     "messaging.worker": ("Job", "Worker"),
     "rates": ("Rates",),
     "recipes.barrier": ("Barrier",),
     "recipes.election": ("Election", "Leader", "Leadership"),
     "recipes.lock": ("Lock",),
-    "results": ("GetResult", "Header", "KeyValue", "PutResult"),
     "shard_map": ("Cell", "CellStatus", "CellUsage", "HoldResult", "RegionRange", "ShardMap", "ShardMove"),
     "sync.client": ("SyncClient",),
     "sync.iterating": ("SyncIterator",),

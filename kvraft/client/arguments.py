@@ -87,6 +87,12 @@ def check_conversation(peer: str, group: str) -> None:
         raise ValueError("name the conversation with exactly one of `peer` and `group`")
 
 
+def conversation_fields(peer: str, group: str) -> dict[str, Any]:
+    """Returns the field of a request that names a conversation. Raises ValueError."""
+    check_conversation(peer, group)
+    return {"peer_id": peer} if peer else {"group_id": group}
+
+
 def _checking(function: _Function, *, skip_first: bool, name: str | None = None) -> _Function:
     """Returns the function behind a check. Its annotations are read at its first call, when all names are
     known."""

@@ -15,12 +15,11 @@ from kvraft.api.subjects import user_id_of as user_id_of  # noqa: PLC0414 - `kvr
 from kvraft.client.arguments import checked
 from kvraft.client.auth_results import AuthRole, AuthState, Issuer, Principal, Token, WhoAmIResult  # noqa: F401 - for old pickles
 from kvraft.client.grants import Access, Grant, Resource, Users  # noqa: F401 - for old pickles
-from kvraft.client.results import Header
+from kvraft.client.header import Header
+from kvraft.client.service import Service
 from kvraft.client.users.commands import write
 from kvraft.client.users.keep import KEEP, Keep
-from kvraft.client.wire.failover import Failover
 from kvraft.client.wire.method import rpc
-from kvraft.client.wire.pipeline import Pipeline
 from kvraft.v1 import auth_pb2
 
 _WHO_AM_I = rpc(auth_pb2.WhoAmIResponse)
@@ -39,14 +38,10 @@ class CreateTokenResult:
 
 
 @checked
-class Auth:
+class Auth(Service):
     """`client.auth`: authentication and RBAC. Permissions are not enforced until `enable` is called."""
 
-    __slots__ = ("_failover", "_pipeline")
-
-    def __init__(self, failover: Failover, pipeline: Pipeline) -> None:
-        self._failover = failover
-        self._pipeline = pipeline
+    __slots__ = ()
 
     async def who_am_i(self) -> WhoAmIResult:
         """Returns this client's identity and permissions."""

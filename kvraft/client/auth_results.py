@@ -7,7 +7,7 @@ from dataclasses import dataclass
 from datetime import UTC, datetime
 
 from kvraft.client.grants import Grant
-from kvraft.client.results import Header
+from kvraft.client.header import Header
 from kvraft.v1 import auth_pb2
 
 

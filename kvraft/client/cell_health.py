@@ -6,7 +6,7 @@ from collections.abc import Sequence
 from datetime import UTC, datetime
 from operator import attrgetter
 
-from kvraft.client.cluster import Alarm
+from kvraft.client.alarms import Alarm
 from kvraft.client.cluster_results import AlarmKind
 from kvraft.client.errors import KvraftError
 from kvraft.client.shard_map import CellStatus

@@ -5,10 +5,10 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable, Iterable, Mapping
 from contextlib import aclosing, suppress
-from dataclasses import dataclass, field, replace
-from datetime import UTC, datetime
+from dataclasses import replace
 from typing import TYPE_CHECKING
 
+from kvraft.client.alarms import Alarm
 from kvraft.client.arguments import checked
 from kvraft.client.cluster_results import (  # noqa: F401 - for old pickles
     AddMemberResult,
@@ -22,9 +22,9 @@ from kvraft.client.cluster_results import (  # noqa: F401 - for old pickles
     Role,
     UpdateMemberResult,
 )
-from kvraft.client.conversion import convert
 from kvraft.client.errors import FailedPrecondition, KvraftError, PermissionDenied
-from kvraft.client.results import Header
+from kvraft.client.header import Header
+from kvraft.client.status_results import Status
 from kvraft.client.wire.failover import Failover
 from kvraft.client.wire.method import rpc
 from kvraft.client.wire.server_stream import responses_of
@@ -35,79 +35,6 @@ if TYPE_CHECKING:
 
 _STATUS = rpc(cluster_pb2.StatusResponse)
 QUOTAS = rpc(admin_pb2.GetQuotasResponse)
-
-
-@dataclass(frozen=True, slots=True)
-class Alarm:
-    """A fault condition that stays active until its cause is resolved."""
-
-    kind: AlarmKind
-    member_id: int
-    """The affected member, or 0 if the alarm concerns the whole cluster."""
-    message: str
-    """Human-readable description and remedy."""
-    since: datetime = datetime(1970, 1, 1, tzinfo=UTC)
-    """When the reporting node detected the condition, by its own clock."""
-    advisory: bool = False
-    """Whether a restart or a shard move is safe in spite of it."""
-
-    @classmethod
-    def of(cls, message: cluster_pb2.Alarm, *, advisory: bool = False) -> Alarm:
-        return convert(cls, message, advisory=advisory)
-
-
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Status:
-    """The status of a node and its view of the cluster."""
-
-    header: Header
-    version: str
-    cluster_name: str
-    role: Role
-    commit_index: int
-    applied_index: int
-    first_log_index: int
-    last_log_index: int
-    state_digest: int
-    """Digest of the state at `applied_index`. All nodes have the same digest at the same index."""
-    flushed_index: int
-    """The log index up to which the state is durable in LMDB."""
-    state_bytes: int
-    """Bytes in use in the LMDB file. `state_quota_bytes` limits this value."""
-    state_file_bytes: int = 0
-    """Size of the LMDB file. Free pages are reused, but the file does not shrink automatically."""
-    history_bytes: int = 0
-    memory_table_bytes: int
-    log_bytes: int
-    uptime_ms: int
-    members: tuple[Member, ...]
-    alarms: tuple[Alarm, ...]
-    feature_level: int = 0
-    """The cluster's feature level, which determines the features available to clients."""
-    feature_level_min: int = 0
-    feature_level_max: int = 0
-    """Highest feature level that the node's version supports."""
-    compacted_bytes: int | None = None
-    """Bytes copied so far by a running state compaction; otherwise None."""
-    load: Load | None = None
-    """Load statistics, if `with_load` was set."""
-    transport: str = ""
-    """The node's gRPC transport, `nghttp2` or `grpcio`."""
-    compiled: bool = False
-    """Whether the node runs the compiled state machine and storage modules."""
-    bytes_by_kind: Mapping[str, int] = field(default_factory=dict, hash=False)
-    """Bytes of keys and values by kind of data, such as `history`. The rest of `state_bytes` is page
-    overhead. Empty while the node counts the data of an earlier release."""
-    auth_enabled: bool | None = None
-    """Whether auth is enabled."""
-
-    @classmethod
-    def of(cls, message: cluster_pb2.StatusResponse) -> Status:
-        alarms = (
-            *map(Alarm.of, message.alarms),
-            *(Alarm.of(each, advisory=True) for each in message.advisory_alarms),
-        )
-        return convert(cls, message, alarms=alarms)
 
 
 def alarms_of(statuses: Iterable[Status]) -> list[Alarm]:

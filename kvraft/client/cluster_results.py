@@ -7,7 +7,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 from enum import StrEnum
 
-from kvraft.client.results import Header
+from kvraft.client.header import Header
 from kvraft.v1 import cluster_pb2
 
 

@@ -5,8 +5,8 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import Self
 
-from kvraft.client.cluster import Status
 from kvraft.client.cluster_results import Load
+from kvraft.client.status_results import Status
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -27,6 +27,7 @@ NAMES = {
         "RangePage",
         "TouchResult",
     ),
+    "leases.results": ("GetLeaseResult", "KeepAliveResult", "LeasePage", "RevokeLeaseResult"),
     "media.results": ("AdoptMediaStoreResult", "DeleteMediaResult", "MediaFile", "MediaPage", "MediaResult"),
     "messaging.change_results": (
         "AcknowledgeChangesResult",
@@ -78,6 +79,7 @@ NAMES = {
         "PushTokenKind",
         "SetPushTokenResult",
     ),
+    "messaging.reaction_results": ("Reaction", "ReactionCount", "ReactionPage"),
     "messaging.results": (
         "AcknowledgeResult",
         "DeadLetter",
@@ -92,6 +94,8 @@ NAMES = {
         "QueueResult",
         "RedriveResult",
     ),
+    "results": ("GetResult", "KeyValue", "PutResult"),
+    "status_results": ("Status",),
     "users.admin_results": (
         "AuditAction",
         "AuditEntry",

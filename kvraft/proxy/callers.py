@@ -22,7 +22,7 @@ from kvraft.api.key_requests import key_owner
 from kvraft.api.limits import REQUEST_BYTES_MAX
 from kvraft.api.operations import carried, operations, rpcs
 from kvraft.client.errors import Unavailable
-from kvraft.client.results import Header
+from kvraft.client.header import Header
 from kvraft.client.wire.attempts import Attempts
 from kvraft.client.wire.endpoint import Endpoint, answer, failed
 from kvraft.client.wire.failover import Failover

@@ -11,7 +11,8 @@ import kvraft.client
 MOVED = """\
 auth: Access AuthRole AuthState Grant Issuer Principal Resource Token Users WhoAmIResult
 cluster: AddMemberResult AlarmKind FinalizeUpgradeResult LargestOwners Load LogHash Member OwnerSize Role
-cluster: UpdateMemberResult
+cluster: Alarm Status UpdateMemberResult
+leases.results: GrantLeaseResult Lease
 messaging.changes: AcknowledgeChangesResult ChangeEvent ChangeKind SubscribeResult Subscription
 messaging.changes: SubscriptionList SubscriptionStatus UnsubscribeResult
 messaging.history: ClearConversationResult Conversation ConversationChange ConversationPage
@@ -20,7 +21,9 @@ messaging.history: SynchronizeResult UnreadTotal
 messaging.message: ContentType Media Unread
 messaging.push: AcknowledgePushResult DeletePushTokenResult LostPushToken PushAlert PushState PushTokenKind
 messaging.push: SetPushTokenResult
+messaging.reactions: Reaction ReactionCount ReactionPage
 messaging.results: DeviceResult SendOutcome SendResult
+results: Header
 shard_map: CellMember CellState MovePhase MoveProgress ShardUsage
 users.admin: AuditAction AuditEntry AuditPage CheckProgress EraseUserResult Finding SuspendUserResult
 users.contacts: BlockedPage BlockedUser BlockResult BlockScope Contact ContactPage DeleteContactResult

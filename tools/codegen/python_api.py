@@ -25,7 +25,7 @@ last section. Services such as `Kv` are attributes of a client (`client.kv`); `S
 services with blocking methods. Durations ending in `_s` are in seconds."""
 
 SECTIONS = {
-    "Client and common types": ("client", "wire", "consistency", "results", "listing"),
+    "Client and common types": ("client", "wire", "consistency", "header", "results", "listing"),
     "Keys and values": ("kv",),
     "Leases, locks and elections": ("leases", "recipes"),
     "Messaging": ("messaging",),
@@ -34,6 +34,8 @@ SECTIONS = {
     "Authentication and RBAC": ("auth", "grants"),
     "Cluster administration": (
         "cluster",
+        "status",
+        "alarms",
         "cells",
         "cell",
         "shard_map",

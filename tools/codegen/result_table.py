@@ -5,19 +5,21 @@ from __future__ import annotations
 from tools.codegen.result_rules import Computed, Entry, Enum, Oneof, Result
 
 HAND_WRITTEN = {
+    "Alarm": "alarms.Alarm",
     "Delivery": "messaging.message.Delivery",
     "Grant": "grants.Grant",
+    "GrantLeaseResponse": "leases.lease.GrantLeaseResult",
     "HistoryEntry": "messaging.history_entry.HistoryEntry",
-    "KeyValue": "results.KeyValue",
+    "Lease": "leases.lease.Lease",
     "Message": "messaging.message.Message",
     "Reactions": "messaging.reactions.Reactions",
-    "ResponseHeader": "results.Header",
+    "ResponseHeader": "header.Header",
     "Retention": "users.retention.Retention",
     "SendMessageResponse": "messaging.message.SendResult",
 }
 """The messages in generated types whose classes have behavior, and where those are in `kvraft.client`."""
 
-MOVED = {"messaging.results": "DeviceResult SendOutcome SendResult"}
+MOVED = {"leases.results": "GrantLeaseResult", "messaging.results": "DeviceResult SendOutcome SendResult"}
 """The classes that a module imports because the pickles of 0.9.0 look for them there."""
 
 WORDING = {
@@ -33,6 +35,7 @@ WORDING = {
     r"\bACTION_": "",
     r"the start of the UTC day": "the UTC date",
     r"`login_time`": "login time",
+    r"\bCompareAndSet compares": "`compare_and_set` compares",
     r"\bGetConversation\b": "`History.conversation`",
     r"\bGetErasure\b": "`Admin.erasure`",
     r"\bListConversations\b": "`History.conversations`",
@@ -97,6 +100,29 @@ MODULES: dict[str, list[Entry]] = {
         Result("TouchResult", optional="kv"),
         Result("IncrementResult", optional="expire_time"),
         Result("BatchWriteResult"),
+    ],
+    "leases.results": [
+        Result(
+            "KeepAliveResult",
+            "KeepAliveLeaseResponse",
+            renamed={"ttl_ms": "ttl_s"},
+            computed={"ttl_ms": Computed("float", "message.ttl_ms / 1000")},
+            docs={"ttl_ms": "Seconds until the renewed lease expires."},
+        ),
+        Result("RevokeLeaseResult"),
+        Result(
+            "GetLeaseResult",
+            computed={
+                "keys": Computed("tuple[bytes, ...] | None", "tuple(message.keys)"),
+                "more_keys": Computed("bool | None", "message.more_keys"),
+            },
+            docs={
+                "keys": "The attached keys in order, limited to 10,000 keys and 3 MiB; "
+                "None if not requested.",
+                "more_keys": "Whether `keys` was truncated; None if keys were not requested.",
+            },
+        ),
+        Result("LeasePage", "ListLeasesResponse", docs={"leases": "The leases, ordered by ID."}),
     ],
     "media.results": [
         Result("MediaFile", "Media", optional="expire_time", defaults_from="file_name"),
@@ -238,6 +264,13 @@ MODULES: dict[str, list[Entry]] = {
         Result("DeletePushTokenResult"),
         Result("AcknowledgePushResult", "AcknowledgePushEntriesResponse"),
     ],
+    "messaging.reaction_results": [
+        Result("ReactionCount", "Reactions.Count"),
+        Result("Reaction"),
+        Result(
+            "ReactionPage", "ListReactionsResponse", docs={"reactions": "The reactions, ordered by user ID."}
+        ),
+    ],
     "messaging.results": [
         Result("EditMessageResult"),
         Result("DeleteMessageResult"),
@@ -251,6 +284,34 @@ MODULES: dict[str, list[Entry]] = {
         Result("DeadLetterPage", "ListDeadLettersResponse"),
         Result("RedriveResult", "RedriveDeadLettersResponse"),
         Result("DeleteDeadLettersResult"),
+    ],
+    "results": [
+        Result("KeyValue", optional="expire_time", defaults_from="lease_id"),
+        Result("PutResult", optional="previous"),
+        Result(
+            "GetResult", optional="kv", docs={"kv": "The key-value pair, or None if the key does not exist."}
+        ),
+    ],
+    "status_results": [
+        Result(
+            "Status",
+            "StatusResponse",
+            doc="The status of a node and its view of the cluster.",
+            omit="advisory_alarms",
+            order="header version cluster_name role commit_index applied_index first_log_index "
+            "last_log_index state_digest flushed_index state_bytes state_file_bytes history_bytes ...",
+            optional="compacted_bytes load auth_enabled",
+            defaults_from="state_file_bytes",
+            computed={
+                "alarms": Computed(
+                    "tuple[Alarm, ...]",
+                    "(*map(Alarm.of, message.alarms), "
+                    "*(Alarm.of(each, advisory=True) for each in message.advisory_alarms))",
+                )
+            },
+            docs={"compacted_bytes": "Bytes copied so far by a running state compaction; otherwise None."},
+            kw_only=True,
+        ),
     ],
     "users.admin_results": [
         Result("EraseUserResult", omit="revoke_time"),

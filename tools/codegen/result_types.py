@@ -196,7 +196,7 @@ def _may_be_secret(declared: Any) -> bool:
 def _field(entry: Result, name: str, declared: Any) -> _Field:
     """Applies the entry's rules to one field. `declared` is None if the message lacks it."""
     if computed := entry.computed.get(name):
-        zero = dict(_SCALARS.values()).get(computed.type, "0")
+        zero = "()" if computed.type.startswith("tuple") else dict(_SCALARS.values()).get(computed.type, "0")
         field = _Field(name, computed.type, computed.expression, f"default={zero}")
     else:
         field = _converted(declared)

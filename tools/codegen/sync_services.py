@@ -58,7 +58,7 @@ HAND_WRITTEN = {
 """The other classes that a member returns, and the modules of their blocking versions."""
 
 _HOMES = HAND_WRITTEN | {path.rpartition(".")[2]: module for module in MODULES for path in MODULES[module]}
-_BASES = {"Held": "recipes.place.Held"}
+_BASES = {"Held": "recipes.place.Held", "Service": "service.Service"}
 _OF_SYNC_HELD = ("check", "lease_id", "lost", "when_lost")
 _OF_SYNC_CLIENT = ("close", "with_timeout")
 _DOCSTRING_WIDTH = 102

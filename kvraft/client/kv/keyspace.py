@@ -10,12 +10,12 @@ from google.protobuf.message import Message
 from kvraft.api.key_requests import key_owner
 from kvraft.client.arguments import checked
 from kvraft.client.consistency import LINEARIZABLE, Consistency, consistency_fields
+from kvraft.client.header import Header
 from kvraft.client.kv.keys import KeyRange
 from kvraft.client.kv.ttl import check_lifetime, ttl_of
-from kvraft.client.results import GetResult, Header, KeyValue, PutResult
-from kvraft.client.wire.failover import Failover
+from kvraft.client.results import GetResult, KeyValue, PutResult
+from kvraft.client.service import Service
 from kvraft.client.wire.method import Method
-from kvraft.client.wire.pipeline import Pipeline
 from kvraft.v1 import kv_pb2, pipeline_pb2
 
 if TYPE_CHECKING:
@@ -44,7 +44,7 @@ EVERY_KEY = KeyRange()
 
 
 @checked
-class Kv:
+class Kv(Service):
     """`client.kv`: the key-value API. Keys are 1 to 480 bytes and sort as unsigned bytes. Values are limited
     to 1 MiB and requests to 4 MiB. Every method can raise KvraftError.
 
@@ -55,11 +55,7 @@ class Kv:
     at most 400 bytes, and have no leases or watches.
     """
 
-    __slots__ = ("_failover", "_pipeline")
-
-    def __init__(self, failover: Failover, pipeline: Pipeline) -> None:
-        self._failover = failover
-        self._pipeline = pipeline
+    __slots__ = ()
 
     async def put(
         self,

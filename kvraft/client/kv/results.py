@@ -6,7 +6,8 @@ from __future__ import annotations
 from dataclasses import dataclass
 from datetime import UTC, datetime
 
-from kvraft.client.results import Header, KeyValue
+from kvraft.client.header import Header
+from kvraft.client.results import KeyValue
 from kvraft.v1 import kv_pb2
 
 

@@ -11,11 +11,12 @@ from dataclasses import dataclass
 from typing import assert_never
 
 from kvraft.client.arguments import checked
+from kvraft.client.header import Header
 from kvraft.client.kv.compare import Compare
 from kvraft.client.kv.operations import Delete, DeleteRange, Get, Put, Range
 from kvraft.client.kv.results import DeleteRangeResult, DeleteResult
 from kvraft.client.kv.ttl import ttl_of
-from kvraft.client.results import GetResult, Header, KeyValue, PutResult
+from kvraft.client.results import GetResult, KeyValue, PutResult
 from kvraft.v1 import kv_pb2
 
 
@@ -113,13 +114,13 @@ def _operation(operation: TxnOperation) -> kv_pb2.TxnOperation:
 def _operation_result(header: Header, result: kv_pb2.TxnResult) -> TxnOperationResult:
     match result.WhichOneof("result"):
         case "put":
-            return PutResult(header, _previous(result.put))
+            return PutResult.of(result.put, header)
         case "delete":
             return DeleteResult.of(result.delete, header)
         case "delete_range":
             return DeleteRangeResult.of(result.delete_range, header)
         case "get":
-            return GetResult(header, KeyValue.of(result.get.kv) if result.get.HasField("kv") else None)
+            return GetResult.of(result.get, header)
         case "range":
             return RangeResult(header, tuple(map(KeyValue.of, result.range.kvs)), result.range.count)
         case "txn":
@@ -128,7 +129,3 @@ def _operation_result(header: Header, result: kv_pb2.TxnResult) -> TxnOperationR
             raise ValueError(
                 f"unknown transaction result kind {kind}: the node runs a newer version than this client"
             )
-
-
-def _previous(response: kv_pb2.PutResponse) -> KeyValue | None:
-    return KeyValue.of(response.previous) if response.HasField("previous") else None

@@ -1,5 +1,5 @@
 """The lease API.
 
 leases               `client.lease` and automatic renewal
-results              result types
+lease, results       result types
 """

@@ -18,12 +18,12 @@ import contextlib
 import time
 from collections import deque
 from collections.abc import Awaitable, Callable
+from dataclasses import replace
 from types import TracebackType
 from typing import Literal, Self
 
 from kvraft.client.arguments import checked
 from kvraft.client.consistency import LINEARIZABLE, Consistency, consistency_fields
-from kvraft.client.conversion import convert
 from kvraft.client.errors import (
     ClientClosed,
     DeadlineExceeded,
@@ -33,16 +33,9 @@ from kvraft.client.errors import (
     OutcomeUnknown,
     Unavailable,
 )
-from kvraft.client.leases.results import (
-    GetLeaseResult,
-    GrantLeaseResult,
-    KeepAliveResult,
-    Lease,
-    LeasePage,
-    RevokeLeaseResult,
-)
+from kvraft.client.leases.lease import GrantLeaseResult, Lease
+from kvraft.client.leases.results import GetLeaseResult, KeepAliveResult, LeasePage, RevokeLeaseResult
 from kvraft.client.releases import Releases
-from kvraft.client.results import Header
 from kvraft.client.wire.failover import Failover
 from kvraft.client.wire.method import Method
 from kvraft.client.wire.pipeline import Pipeline
@@ -86,11 +79,11 @@ class Leases:
     async def keep_alive(self, lease_id: int) -> KeepAliveResult:
         """Renews a lease once, to its full TTL. Use `hold` for automatic renewal."""
         request = lease_pb2.KeepAliveLeaseRequest(lease_id=lease_id)
-        return _kept_alive(await self._failover.call(_KEEP_ALIVE, request))
+        return KeepAliveResult.of(await self._failover.call(_KEEP_ALIVE, request))
 
     async def try_keep_alive(self, lease_id: int, *, timeout_s: float) -> KeepAliveResult:
         """Renews a lease in one attempt. If the endpoint fails, the next call uses another one."""
-        return _kept_alive(await _renew_once(self._failover, lease_id, timeout_s))
+        return KeepAliveResult.of(await _renew_once(self._failover, lease_id, timeout_s))
 
     async def revoke(self, lease_id: int) -> RevokeLeaseResult:
         """Revokes a lease and deletes its keys. After OutcomeUnknown, retry: LeaseNotFound then confirms that
@@ -98,7 +91,7 @@ class Leases:
         request = lease_pb2.RevokeLeaseRequest(lease_id=lease_id)
         command = pipeline_pb2.WriteCommand(revoke_lease=request)
         header, result = await self._pipeline.write(command, "RevokeLease")
-        return RevokeLeaseResult(header, result.revoke_lease.deleted)
+        return RevokeLeaseResult.of(result.revoke_lease, header)
 
     async def get(
         self, lease_id: int, *, keys: bool = False, consistency: Consistency = LINEARIZABLE
@@ -106,12 +99,8 @@ class Leases:
         """Returns a lease's remaining TTL and, with `keys`, its attached keys."""
         request = lease_pb2.GetLeaseRequest(lease_id=lease_id, keys=keys, **consistency_fields(consistency))
         response = await self._failover.call(_GET, request)
-        return GetLeaseResult(
-            Header.of(response.header),
-            Lease.of(response.lease),
-            tuple(response.keys) if keys else None,
-            response.more_keys if keys else None,
-        )
+        found = GetLeaseResult.of(response)
+        return found if keys else replace(found, keys=None, more_keys=None)
 
     async def list(
         self, *, page_size: int = 100, page_token: str = "", consistency: Consistency = LINEARIZABLE
@@ -122,7 +111,7 @@ class Leases:
             page_size=page_size, page_token=page_token, **consistency_fields(consistency)
         )
         response = await self._failover.call(_LIST, request)
-        return convert(LeasePage, response)
+        return LeasePage.of(response)
 
     def hold(self, ttl_s: float = 10.0) -> HeldLease:
         """Returns a context manager that grants a lease and renews it in the background.
@@ -147,10 +136,6 @@ async def _renew_once(
     except (Unavailable, DeadlineExceeded, OutcomeUnknown):
         failover.leave(endpoint)
         raise
-
-
-def _kept_alive(response: lease_pb2.KeepAliveLeaseResponse) -> KeepAliveResult:
-    return KeepAliveResult(Header.of(response.header), response.ttl_ms / 1000)
 
 
 def elapsed_s() -> float:

@@ -9,9 +9,9 @@ import grpc
 from google.protobuf.message import Message
 
 from kvraft.client.errors import FailedPrecondition, KvraftError, Unavailable
+from kvraft.client.header import Header
 from kvraft.client.media.local import Progress, Writable
 from kvraft.client.media.results import MediaFile, MediaResult
-from kvraft.client.results import Header
 from kvraft.client.wire.attempts import Attempts
 from kvraft.client.wire.endpoint import answer
 from kvraft.client.wire.failover import Failover

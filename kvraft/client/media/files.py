@@ -24,10 +24,9 @@ from kvraft.client.media.results import (
 )
 from kvraft.client.media.upload import check_size, upload
 from kvraft.client.messaging.message_parts import Media
+from kvraft.client.service import Service
 from kvraft.client.users.commands import write
-from kvraft.client.wire.failover import Failover
 from kvraft.client.wire.method import Method
-from kvraft.client.wire.pipeline import Pipeline
 from kvraft.v1 import media_pb2
 
 _SERVICE = "/kvraft.v1.MediaService/"
@@ -38,7 +37,7 @@ _TTL_S_MAX = 366 * 86_400
 
 
 @checked
-class MediaFiles:
+class MediaFiles(Service):
     """`client.media`: the files of voice, video and image messages. Every method can raise KvraftError.
 
     `media` is a reference, such as `message.media`, or its URI; one that does not name a file in kvraft
@@ -49,11 +48,7 @@ class MediaFiles:
     link. `progress(done_bytes, total_bytes)` is called in the client's event loop and must not block.
     """
 
-    __slots__ = ("_failover", "_pipeline")
-
-    def __init__(self, failover: Failover, pipeline: Pipeline) -> None:
-        self._failover = failover
-        self._pipeline = pipeline
+    __slots__ = ()
 
     async def upload(
         self,

@@ -6,8 +6,8 @@ from __future__ import annotations
 from dataclasses import dataclass
 from datetime import UTC, datetime
 
+from kvraft.client.header import Header
 from kvraft.client.messaging.message_parts import Media
-from kvraft.client.results import Header
 from kvraft.v1 import media_pb2, message_pb2
 
 

@@ -7,8 +7,8 @@ from dataclasses import dataclass
 from datetime import UTC, datetime
 from enum import StrEnum
 
+from kvraft.client.header import Header
 from kvraft.client.messaging.message import Message
-from kvraft.client.results import Header
 from kvraft.v1 import change_pb2, message_pb2
 
 

@@ -7,6 +7,7 @@ from dataclasses import dataclass
 
 from kvraft.api.limits import CHANGE_AGE_MS_MAX, CHANGE_LEASE_S_MAX
 from kvraft.client.arguments import check_number, checked, ignores_removed
+from kvraft.client.header import Header
 from kvraft.client.messaging import long_polls
 from kvraft.client.messaging.change_results import (  # noqa: F401 - for old pickles
     CHANGE_KIND_NUMBERS,
@@ -19,12 +20,10 @@ from kvraft.client.messaging.change_results import (  # noqa: F401 - for old pic
     SubscriptionStatus,
     UnsubscribeResult,
 )
-from kvraft.client.results import Header
+from kvraft.client.service import Service
 from kvraft.client.users.commands import write
 from kvraft.client.users.keep import KEEP, Keep
-from kvraft.client.wire.failover import Failover
 from kvraft.client.wire.method import Method
-from kvraft.client.wire.pipeline import Pipeline
 from kvraft.v1 import change_pb2, message_pb2
 
 _SERVICE = "/kvraft.v1.ChangeService/"
@@ -81,18 +80,14 @@ class LeaseChangesResult:
 
 
 @checked
-class Changes:
+class Changes(Service):
     """`client.changes`: the change feed. Every method can raise KvraftError.
 
     Events are delivered at least once, and in order within a conversation. Listing requires read access to
     `Resource.CHANGE_FEED`, leasing and acknowledging write access, and changing subscriptions admin access.
     """
 
-    __slots__ = ("_failover", "_pipeline")
-
-    def __init__(self, failover: Failover, pipeline: Pipeline) -> None:
-        self._failover = failover
-        self._pipeline = pipeline
+    __slots__ = ()
 
     async def subscribe(
         self,

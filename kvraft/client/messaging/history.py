@@ -4,9 +4,8 @@ from __future__ import annotations
 
 from functools import partial
 
-from kvraft.client.arguments import check_conversation, checked
+from kvraft.client.arguments import check_conversation, checked, conversation_fields
 from kvraft.client.consistency import LINEARIZABLE, Consistency, consistency_fields
-from kvraft.client.conversion import convert
 from kvraft.client.listing import Listing, whole_list
 from kvraft.client.messaging.history_entry import HistoryEntry
 from kvraft.client.messaging.history_results import (  # noqa: F401 - for old pickles
@@ -22,11 +21,11 @@ from kvraft.client.messaging.history_results import (  # noqa: F401 - for old pi
     SynchronizeResult,
     UnreadTotal,
 )
-from kvraft.client.messaging.reactions import NO_REACTIONS, Reaction, ReactionPage, Reactions, ReactResult
+from kvraft.client.messaging.reaction_results import Reaction, ReactionPage
+from kvraft.client.messaging.reactions import NO_REACTIONS, Reactions, ReactResult
+from kvraft.client.service import Service
 from kvraft.client.users.commands import write
-from kvraft.client.wire.failover import Failover
 from kvraft.client.wire.method import Method
-from kvraft.client.wire.pipeline import Pipeline
 from kvraft.v1 import history_pb2, message_pb2
 
 _SERVICE = "/kvraft.v1.HistoryService/"
@@ -39,18 +38,14 @@ _REACTIONS = Method(_SERVICE + "ListReactions", history_pb2.ListReactionsRespons
 
 
 @checked
-class History:
+class History(Service):
     """`client.history`: the messages sent with `keep_history`, by conversation.
 
     Name a conversation with either `peer` (the other user) or `group`; otherwise a method raises ValueError.
     Methods raise NotFound (USER_NOT_FOUND) for an unknown user, or another KvraftError.
     """
 
-    __slots__ = ("_failover", "_pipeline")
-
-    def __init__(self, failover: Failover, pipeline: Pipeline) -> None:
-        self._failover = failover
-        self._pipeline = pipeline
+    __slots__ = ()
 
     async def conversations(
         self,
@@ -90,11 +85,9 @@ class History:
         """Returns one conversation with the read markers of its other participants. They are paginated like
         `conversations` if `page_size` is set. Raises NotFound (CONVERSATION_NOT_FOUND) if the user has
         no history there."""
-        check_conversation(peer, group)
         request = history_pb2.GetConversationRequest(
             user_id=user_id,
-            peer_id=peer or None,
-            group_id=group or None,
+            **conversation_fields(peer, group),
             page_size=page_size,
             page_token=page_token,
             omit_read_markers=omit_read_markers,
@@ -127,12 +120,10 @@ class History:
         that revision. With `after`, it goes forward from that revision; `after=0` starts at the oldest
         message. In a group, a user sees only the messages sent while they were a member.
         """
-        check_conversation(peer, group)
         _check_range(before, after)
         request = history_pb2.ListHistoryRequest(
             user_id=user_id,
-            peer_id=peer or None,
-            group_id=group or None,
+            **conversation_fields(peer, group),
             direction=None if after is None else history_pb2.HISTORY_DIRECTION_FORWARD,
             from_revision=before or after,
             page_size=page_size,
@@ -212,11 +203,9 @@ class History:
     async def _set_reaction(
         self, user_id: str, conversation: tuple[str, str], revision: int, value: bytes, device_id: str
     ) -> ReactResult:
-        check_conversation(*conversation)
         request = message_pb2.SetReactionRequest(
             user_id=user_id,
-            peer_id=conversation[0] or None,
-            group_id=conversation[1] or None,
+            **conversation_fields(*conversation),
             revision=revision,
             value=value,
             device_id=device_id,
@@ -242,18 +231,16 @@ class History:
     ) -> ReactionPage:
         """Lists who has reacted to a message in a user's history, paginated like `conversations`. Raises
         NotFound (MESSAGE_NOT_FOUND)."""
-        check_conversation(peer, group)
         request = history_pb2.ListReactionsRequest(
             user_id=user_id,
-            peer_id=peer or None,
-            group_id=group or None,
+            **conversation_fields(peer, group),
             revision=revision,
             page_size=page_size,
             page_token=page_token,
             **consistency_fields(consistency),
         )
         response = await self._failover.call(_REACTIONS, request)
-        return convert(ReactionPage, response)
+        return ReactionPage.of(response)
 
     def all_reactions(
         self,
@@ -284,11 +271,9 @@ class History:
         The user's devices other than `device_id` receive a `MessagesRead` event. So do the senders of the
         newly read messages, unless `suppress_receipt` is set. Raises NotFound (CONVERSATION_NOT_FOUND).
         """
-        check_conversation(peer, group)
         request = history_pb2.MarkReadRequest(
             user_id=user_id,
-            peer_id=peer or None,
-            group_id=group or None,
+            **conversation_fields(peer, group),
             through_revision=through_revision,
             device_id=device_id,
             suppress_receipt=suppress_receipt,
@@ -305,11 +290,9 @@ class History:
         Pass the newest revision on screen as `through_revision` to keep a message that arrives meanwhile (0:
         remove all). The user's devices other than `device_id` receive a `ConversationCleared` event.
         """
-        check_conversation(peer, group)
         request = message_pb2.ClearConversationRequest(
             user_id=user_id,
-            peer_id=peer or None,
-            group_id=group or None,
+            **conversation_fields(peer, group),
             through_revision=through_revision,
             device_id=device_id,
         )

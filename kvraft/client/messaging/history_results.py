@@ -5,8 +5,8 @@ from __future__ import annotations
 
 from dataclasses import dataclass, field
 
+from kvraft.client.header import Header
 from kvraft.client.messaging.history_entry import HistoryEntry
-from kvraft.client.results import Header
 from kvraft.client.users.conversation_settings import ConversationSettings
 from kvraft.client.users.group_results import GroupRole
 from kvraft.v1 import history_pb2, message_pb2

@@ -8,6 +8,7 @@ from dataclasses import dataclass
 from datetime import UTC, datetime
 
 from kvraft.client.arguments import checked
+from kvraft.client.header import Header
 from kvraft.client.messaging.events import MessageEvent, event_of
 from kvraft.client.messaging.message_parts import (
     CONTENT_TYPE_NUMBERS,
@@ -17,7 +18,6 @@ from kvraft.client.messaging.message_parts import (
     SendOutcome,
     Unread,
 )
-from kvraft.client.results import Header
 from kvraft.v1 import message_pb2
 
 MESSAGE_ID_BYTES = 16

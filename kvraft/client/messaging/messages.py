@@ -15,6 +15,7 @@ from kvraft.client.consistency import LINEARIZABLE, Consistency, consistency_fie
 from kvraft.client.errors import (
     KvraftError,
 )
+from kvraft.client.header import Header
 from kvraft.client.listing import Listing, whole_list
 from kvraft.client.messaging.device_sessions import DeviceSession, GivenSession, OwnSession
 from kvraft.client.messaging.message import (
@@ -48,7 +49,6 @@ from kvraft.client.messaging.results import (
 )
 from kvraft.client.messaging.worker import Worker
 from kvraft.client.releases import Releases
-from kvraft.client.results import Header
 from kvraft.client.users.commands import write
 from kvraft.client.users.sessions import Sessions
 from kvraft.client.wire.attempts import is_retried

@@ -12,6 +12,7 @@ from google.protobuf.timestamp_pb2 import Timestamp
 from kvraft.api.limits import PUSH_LEASE_S_MAX
 from kvraft.client.arguments import check_number, checked, ignores_removed
 from kvraft.client.consistency import LINEARIZABLE, Consistency, consistency_fields
+from kvraft.client.header import Header
 from kvraft.client.messaging import long_polls
 from kvraft.client.messaging.push_results import (
     PUSH_TOKEN_KIND_NUMBERS,
@@ -23,11 +24,9 @@ from kvraft.client.messaging.push_results import (
     PushTokenKind,
     SetPushTokenResult,
 )
-from kvraft.client.results import Header
+from kvraft.client.service import Service
 from kvraft.client.users.commands import write
-from kvraft.client.wire.failover import Failover
 from kvraft.client.wire.method import Method
-from kvraft.client.wire.pipeline import Pipeline
 from kvraft.v1 import common_pb2, push_pb2
 
 _TOKENS = Method("/kvraft.v1.PushService/ListPushTokens", push_pb2.ListPushTokensResponse.FromString)
@@ -214,18 +213,14 @@ class LeasePushResult:
 
 
 @checked
-class Push:
+class Push(Service):
     """`client.push`: push tokens and the push feed. Every method can raise KvraftError.
 
     A device with a token has one entry in the feed while it is offline and has messages for which it has not
     been notified. `lease` and `acknowledge` require write access to `Resource.PUSH_FEED` or to all users.
     """
 
-    __slots__ = ("_failover", "_pipeline")
-
-    def __init__(self, failover: Failover, pipeline: Pipeline) -> None:
-        self._failover = failover
-        self._pipeline = pipeline
+    __slots__ = ()
 
     async def set_token(
         self,

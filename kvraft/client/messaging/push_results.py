@@ -7,8 +7,8 @@ from dataclasses import dataclass, field
 from datetime import UTC, datetime
 from enum import StrEnum
 
+from kvraft.client.header import Header
 from kvraft.client.messaging.message_parts import ContentType
-from kvraft.client.results import Header
 from kvraft.v1 import message_pb2, push_pb2
 
 

@@ -4,16 +4,13 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
-from kvraft.client.results import Header
+from kvraft.client.header import Header
+from kvraft.client.messaging.reaction_results import (  # noqa: F401 - for old pickles
+    Reaction,
+    ReactionCount,
+    ReactionPage,
+)
 from kvraft.v1 import message_pb2
-
-
-@dataclass(frozen=True, slots=True)
-class ReactionCount:
-    """The number of users who have reacted with one value."""
-
-    value: bytes
-    count: int
 
 
 @dataclass(frozen=True, slots=True)
@@ -38,23 +35,6 @@ class Reactions:
 
 
 NO_REACTIONS = Reactions()
-
-
-@dataclass(frozen=True, slots=True)
-class Reaction:
-    """One user's reaction."""
-
-    user_id: str
-    value: bytes
-
-
-@dataclass(frozen=True, slots=True)
-class ReactionPage:
-    header: Header
-    reactions: tuple[Reaction, ...]
-    """The reactions, ordered by user ID."""
-    next_page_token: str
-    """Token of the next page; empty on the last one."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -6,6 +6,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 from datetime import UTC, datetime
 
+from kvraft.client.header import Header
 from kvraft.client.messaging.message import (
     Delivery,
     Message,
@@ -15,7 +16,6 @@ from kvraft.client.messaging.message_parts import (
     DeviceResult,  # noqa: F401
     SendOutcome,  # noqa: F401
 )
-from kvraft.client.results import Header
 from kvraft.v1 import message_pb2
 
 

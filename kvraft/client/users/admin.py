@@ -24,8 +24,9 @@ from kvraft.client.cluster import QUOTAS, require_level
 from kvraft.client.consistency import LINEARIZABLE, Consistency, consistency_fields
 from kvraft.client.conversion import convert
 from kvraft.client.errors import KvraftError
+from kvraft.client.header import Header
 from kvraft.client.listing import Listing, whole_list
-from kvraft.client.results import Header
+from kvraft.client.service import Service
 from kvraft.client.users.admin_results import (  # noqa: F401 - for old pickles
     AuditAction,
     AuditEntry,
@@ -48,7 +49,6 @@ from kvraft.client.users.quotas import QuotasResult, UpdateQuotasResult, UserSta
 from kvraft.client.users.retention import Retention
 from kvraft.client.wire.failover import Failover
 from kvraft.client.wire.method import Method
-from kvraft.client.wire.pipeline import Pipeline
 from kvraft.client.wire.server_stream import responses_of
 from kvraft.v1 import admin_pb2
 
@@ -172,15 +172,11 @@ class StateCheck:
 
 
 @checked
-class Admin:
+class Admin(Service):
     """`client.admin`: user export, erasure and suspension, quotas, checks and the audit log. Methods can
     raise KvraftError."""
 
-    __slots__ = ("_failover", "_pipeline")
-
-    def __init__(self, failover: Failover, pipeline: Pipeline) -> None:
-        self._failover = failover
-        self._pipeline = pipeline
+    __slots__ = ()
 
     def export_user(self, user_id: str, *, note: str = "") -> UserExport:
         """Exports all of a user's data at one revision. `note` (at most 256 bytes) records the requester and

@@ -8,7 +8,7 @@ from datetime import UTC, datetime
 from enum import StrEnum
 from hashlib import sha256
 
-from kvraft.client.results import Header
+from kvraft.client.header import Header
 from kvraft.v1 import admin_pb2
 
 

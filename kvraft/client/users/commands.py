@@ -6,7 +6,7 @@ from typing import Any
 
 from google.protobuf.message import Message
 
-from kvraft.client.results import Header
+from kvraft.client.header import Header
 from kvraft.client.wire.pipeline import Pipeline
 from kvraft.v1 import pipeline_pb2
 

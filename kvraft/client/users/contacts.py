@@ -10,8 +10,9 @@ from functools import partial
 
 from kvraft.client.arguments import checked
 from kvraft.client.consistency import LINEARIZABLE, Consistency, consistency_fields
+from kvraft.client.header import Header
 from kvraft.client.listing import PAGE_SIZE, Listing, whole_list
-from kvraft.client.results import Header
+from kvraft.client.service import Service
 from kvraft.client.users.commands import write
 from kvraft.client.users.contact_results import (
     BLOCK_SCOPE_NUMBERS,
@@ -30,9 +31,7 @@ from kvraft.client.users.contact_results import (
     UploadContactsResult,
 )
 from kvraft.client.users.keep import KEEP, Keep
-from kvraft.client.wire.failover import Failover
 from kvraft.client.wire.method import Method
-from kvraft.client.wire.pipeline import Pipeline
 from kvraft.v1 import contact_pb2
 
 _GET = Method("/kvraft.v1.ContactService/GetContact", contact_pb2.GetContactResponse.FromString)
@@ -96,15 +95,11 @@ class ContactChanges:
 
 
 @checked
-class Contacts:
+class Contacts(Service):
     """`client.contacts`: contacts and block lists. Methods raise NotFound for a user with no registered
     device, or another KvraftError."""
 
-    __slots__ = ("_failover", "_pipeline")
-
-    def __init__(self, failover: Failover, pipeline: Pipeline) -> None:
-        self._failover = failover
-        self._pipeline = pipeline
+    __slots__ = ()
 
     async def update(self, user_id: str, update: ContactUpdate) -> UpdateContactResult:
         """Creates or updates a contact. Raises Aborted on an etag mismatch, ResourceExhausted above 10,000

@@ -6,7 +6,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 from datetime import UTC, datetime
 
-from kvraft.client.results import Header
+from kvraft.client.header import Header
 from kvraft.v1 import history_pb2, message_pb2
 
 

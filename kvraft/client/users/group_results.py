@@ -7,7 +7,7 @@ from dataclasses import dataclass, field
 from datetime import UTC, datetime
 from enum import StrEnum
 
-from kvraft.client.results import Header
+from kvraft.client.header import Header
 from kvraft.client.users.retention import Retention
 from kvraft.v1 import group_pb2
 

@@ -8,6 +8,7 @@ from functools import partial
 from kvraft.client.arguments import checked
 from kvraft.client.consistency import LINEARIZABLE, Consistency, consistency_fields
 from kvraft.client.listing import Listing, whole_list
+from kvraft.client.service import Service
 from kvraft.client.users.commands import write
 from kvraft.client.users.group_results import (
     GROUP_ROLE_NUMBERS,
@@ -25,9 +26,7 @@ from kvraft.client.users.group_results import (
 )
 from kvraft.client.users.keep import KEEP, Keep
 from kvraft.client.users.retention import Retention, set_lifetime
-from kvraft.client.wire.failover import Failover
 from kvraft.client.wire.method import Method
-from kvraft.client.wire.pipeline import Pipeline
 from kvraft.v1 import group_pb2
 
 _GET = Method("/kvraft.v1.GroupService/GetGroup", group_pb2.GetGroupResponse.FromString)
@@ -38,7 +37,7 @@ _LIST_OF_USER = Method("/kvraft.v1.GroupService/ListUserGroups", group_pb2.ListU
 
 
 @checked
-class Groups:
+class Groups(Service):
     """`client.groups`: groups and their members.
 
     `actor_id` is the user whose group role is checked; without it, no role is required. Methods raise
@@ -46,11 +45,7 @@ class Groups:
     another KvraftError.
     """
 
-    __slots__ = ("_failover", "_pipeline")
-
-    def __init__(self, failover: Failover, pipeline: Pipeline) -> None:
-        self._failover = failover
-        self._pipeline = pipeline
+    __slots__ = ()
 
     async def create(
         self,

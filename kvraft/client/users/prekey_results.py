@@ -5,7 +5,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
-from kvraft.client.results import Header
+from kvraft.client.header import Header
 from kvraft.v1 import prekey_pb2
 
 

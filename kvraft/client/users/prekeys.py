@@ -14,9 +14,10 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 
 from kvraft.api.limits import MEMBERS_MAX
-from kvraft.client.arguments import check_conversation, checked
+from kvraft.client.arguments import checked, conversation_fields
 from kvraft.client.consistency import LINEARIZABLE, Consistency, consistency_fields
-from kvraft.client.results import Header
+from kvraft.client.header import Header
+from kvraft.client.service import Service
 from kvraft.client.users.commands import write
 from kvraft.client.users.prekey_results import (  # noqa: F401 - for old pickles
     DeviceDirectory,
@@ -31,9 +32,7 @@ from kvraft.client.users.prekey_results import (  # noqa: F401 - for old pickles
     TakePrekeysResult,
     UploadPrekeysResult,
 )
-from kvraft.client.wire.failover import Failover
 from kvraft.client.wire.method import Method
-from kvraft.client.wire.pipeline import Pipeline
 from kvraft.v1 import prekey_pb2
 
 _COUNT = Method("/kvraft.v1.PrekeyService/CountPrekeys", prekey_pb2.CountPrekeysResponse.FromString)
@@ -55,15 +54,11 @@ class PrekeySet:
 
 
 @checked
-class Prekeys:
+class Prekeys(Service):
     """`client.prekeys`: public keys for end-to-end encryption. Methods raise NotFound (USER_NOT_FOUND,
     DEVICE_NOT_FOUND) or another KvraftError."""
 
-    __slots__ = ("_failover", "_pipeline")
-
-    def __init__(self, failover: Failover, pipeline: Pipeline) -> None:
-        self._failover = failover
-        self._pipeline = pipeline
+    __slots__ = ()
 
     async def upload(
         self,
@@ -120,9 +115,8 @@ class Prekeys:
     async def directory(self, user_id: str, *, peer: str = "", group: str = "") -> DeviceDirectory:
         """Returns the devices and identity keys of a user and a peer, or of a group of which the user is a
         member. It consumes no prekeys."""
-        check_conversation(peer, group)
         request = prekey_pb2.GetDeviceDirectoryRequest(
-            user_id=user_id, peer_id=peer or None, group_id=group or None, page_size=MEMBERS_MAX
+            user_id=user_id, **conversation_fields(peer, group), page_size=MEMBERS_MAX
         )
         devices: list[DirectoryEntry] = []
         while True:

@@ -5,9 +5,10 @@ from __future__ import annotations
 from datetime import datetime
 from functools import partial
 
-from kvraft.client.arguments import check_conversation, checked
+from kvraft.client.arguments import checked, conversation_fields
 from kvraft.client.consistency import LINEARIZABLE, Consistency, consistency_fields
 from kvraft.client.listing import Listing, whole_list
+from kvraft.client.service import Service
 from kvraft.client.users.commands import write
 from kvraft.client.users.conversation_settings import (
     ConversationSettingsItem,
@@ -22,9 +23,7 @@ from kvraft.client.users.settings_results import (  # noqa: F401 - for old pickl
     SettingsResult,
     UserSettings,
 )
-from kvraft.client.wire.failover import Failover
 from kvraft.client.wire.method import Method
-from kvraft.client.wire.pipeline import Pipeline
 from kvraft.v1 import history_pb2, message_pb2, settings_pb2
 
 _GET = Method("/kvraft.v1.SettingsService/GetUserSettings", settings_pb2.GetUserSettingsResponse.FromString)
@@ -35,15 +34,11 @@ _CONVERSATIONS = Method(
 
 
 @checked
-class Settings:
+class Settings(Service):
     """`client.settings`: the settings of a user and of their conversations. Methods raise NotFound
     (USER_NOT_FOUND) for an unknown user, or another KvraftError."""
 
-    __slots__ = ("_failover", "_pipeline")
-
-    def __init__(self, failover: Failover, pipeline: Pipeline) -> None:
-        self._failover = failover
-        self._pipeline = pipeline
+    __slots__ = ()
 
     async def get(self, user_id: str, *, consistency: Consistency = LINEARIZABLE) -> SettingsResult:
         """Returns a user's settings."""
@@ -92,9 +87,8 @@ class Settings:
         other than `device_id` receive a `SettingsChanged` event, and so do the peer's if `disappear_after_s`
         changes. Raises ResourceExhausted (TOO_MANY_SETTINGS) above 10,000 conversations, or ValueError.
         """
-        check_conversation(peer, group)
         request = message_pb2.UpdateConversationSettingsRequest(
-            user_id=user_id, peer_id=peer or None, group_id=group or None, device_id=device_id
+            user_id=user_id, **conversation_fields(peer, group), device_id=device_id
         )
         if mute_until is not KEEP:
             request.update_mask.paths.append("mute_until")

@@ -6,7 +6,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 from enum import StrEnum
 
-from kvraft.client.results import Header
+from kvraft.client.header import Header
 from kvraft.client.users.retention import Retention
 from kvraft.v1 import common_pb2, settings_pb2
 

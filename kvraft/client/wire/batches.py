@@ -9,7 +9,7 @@ from collections.abc import Sequence
 from typing import Any, Generic, TypeVar
 
 from kvraft.client.errors import KvraftError
-from kvraft.client.results import Header
+from kvraft.client.header import Header
 from kvraft.client.wire import tracing
 from kvraft.client.wire.status import error_of_batch, in_doubt, is_stored
 from kvraft.v1 import common_pb2, pipeline_pb2

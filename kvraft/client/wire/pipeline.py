@@ -18,7 +18,7 @@ from copy import copy
 
 from kvraft.api.limits import REQUEST_BYTES_MAX
 from kvraft.client.errors import ResourceExhausted
-from kvraft.client.results import Header
+from kvraft.client.header import Header
 from kvraft.client.wire.batch_stream import BatchStream
 from kvraft.client.wire.batches import ReadCall, WriteCall
 from kvraft.client.wire.cell_router import CellRouter

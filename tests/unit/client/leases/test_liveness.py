@@ -21,11 +21,12 @@ from kvraft.client import (
     Lock,
     Put,
 )
+from kvraft.client.header import Header
 from kvraft.client.leases import leases
+from kvraft.client.leases.lease import Lease
 from kvraft.client.leases.leases import Leases
-from kvraft.client.leases.results import GrantLeaseResult, Lease
+from kvraft.client.leases.results import GrantLeaseResult
 from kvraft.client.releases import Releases
-from kvraft.client.results import Header
 from kvraft.client.wire.endpoint import Endpoint, answer
 from kvraft.client.wire.failover import Failover
 from kvraft.v1 import lease_pb2
