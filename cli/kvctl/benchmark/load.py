@@ -8,7 +8,7 @@ import time
 from collections import Counter
 from collections.abc import Awaitable, Callable, Iterable, Iterator, Mapping
 from dataclasses import dataclass, field
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 import click
 
@@ -19,6 +19,9 @@ from kvctl.benchmark.histogram import Histogram
 from kvctl.printing.output import show
 from kvctl.printing.progress import polled_bar
 from kvctl.settings import Settings
+
+if TYPE_CHECKING:  # a dataclass would look up an annotation in `library`, and so import it
+    from kvraft.client import KvraftError
 
 ERROR_PAUSE_S = 0.1
 """The backoff after a rejection without a retry delay."""
@@ -53,7 +56,7 @@ class Run:
     """How long calls are begun, if their number is not limited."""
     latencies: Histogram = field(default_factory=Histogram)
     errors: Counter[str] = field(default_factory=Counter)
-    last_error: library.KvraftError | None = None
+    last_error: KvraftError | None = None
     begun: int = 0
     """Calls."""
     _began_s: float | None = None

@@ -4,9 +4,10 @@ from __future__ import annotations
 
 import re
 from collections import Counter
+from collections.abc import Mapping, Sequence
 from dataclasses import asdict
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import click
 
@@ -27,10 +28,6 @@ from kvraft.api import text_files
 from kvraft.api.shard_ranges import span_text
 from kvraft.api.shards import SHARDS, shard_of
 from kvraft.config.values import seconds
-
-if TYPE_CHECKING:
-    from collections.abc import Mapping, Sequence
-
 
 TOLERANCE, PERIOD_S = 15, 60
 _MOVE_COLUMNS: Columns[PlannedMove | library.ShardMove] = {
