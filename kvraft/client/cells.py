@@ -19,6 +19,7 @@ from kvraft.client.wire.method import rpc
 from kvraft.client.wire.status import UNIMPLEMENTED, error_of_attempt
 from kvraft.v1 import cell_pb2
 
+_GET_CELL_RESTORE = rpc(cell_pb2.GetCellRestoreResponse)
 HOLD_S_MAX = 60
 _POLL_S = 0.05
 
@@ -79,7 +80,7 @@ class Cells:
         """Returns the progress and the losses of a cell's last rejoin, or None if there was none."""
         check_number("cell_id", cell_id, 0, CELL_ID_MAX)
         response = await self._failover.call(
-            rpc(cell_pb2.GetCellRestoreResponse), cell_pb2.GetCellRestoreRequest(cell_id=cell_id)
+            _GET_CELL_RESTORE, cell_pb2.GetCellRestoreRequest(cell_id=cell_id)
         )
         return CellRestore.of(response.restore) if response.HasField("restore") else None
 

@@ -33,6 +33,10 @@ from kvraft.v1 import admin_pb2, cluster_pb2
 if TYPE_CHECKING:
     from kvraft.client.backup_stream import BackupStream
 
+_LIST_LARGEST_OWNERS = rpc(cluster_pb2.ListLargestOwnersResponse)
+_SCAN_STATE = rpc(cluster_pb2.ScanStateResponse)
+_COMPACT_STATE = rpc(cluster_pb2.CompactStateResponse)
+_TRANSFER_LEADERSHIP = rpc(cluster_pb2.TransferLeadershipResponse)
 _STATUS = rpc(cluster_pb2.StatusResponse)
 QUOTAS = rpc(admin_pb2.GetQuotasResponse)
 
@@ -98,9 +102,7 @@ class Cluster:
         The client's timeout applies to each progress report. Raises KvraftError."""
         request = cluster_pb2.ListLargestOwnersRequest(limit=limit)
         last = cluster_pb2.ListLargestOwnersResponse()
-        async with aclosing(
-            responses_of(self._failover, rpc(cluster_pb2.ListLargestOwnersResponse), request)
-        ) as responses:
+        async with aclosing(responses_of(self._failover, _LIST_LARGEST_OWNERS, request)) as responses:
             async for last in responses:
                 if on_progress is not None:
                     on_progress(last.progress)
@@ -115,7 +117,7 @@ class Cluster:
         """
         last = cluster_pb2.ScanStateResponse()
         async with aclosing(
-            responses_of(self._failover, rpc(cluster_pb2.ScanStateResponse), cluster_pb2.ScanStateRequest())
+            responses_of(self._failover, _SCAN_STATE, cluster_pb2.ScanStateRequest())
         ) as responses:
             async for last in responses:
                 if on_progress is not None:
@@ -130,9 +132,7 @@ class Cluster:
         or ValueError if `endpoint` is not one of the client's endpoints.
         """
         request = cluster_pb2.CompactStateRequest()
-        return Header.of(
-            (await self._failover.call_at(endpoint, rpc(cluster_pb2.CompactStateResponse), request)).header
-        )
+        return Header.of((await self._failover.call_at(endpoint, _COMPACT_STATE, request)).header)
 
     async def alarms(self) -> list[Alarm]:
         """Returns the active alarms from all endpoints, oldest first.
@@ -216,9 +216,7 @@ class Cluster:
         """Transfers leadership to another voter, by default the most up-to-date one. The response's
         `leader_id` is the new leader. Raises KvraftError."""
         request = cluster_pb2.TransferLeadershipRequest(member_id=member_id)
-        return Header.of(
-            (await self._failover.call(rpc(cluster_pb2.TransferLeadershipResponse), request)).header
-        )
+        return Header.of((await self._failover.call(_TRANSFER_LEADERSHIP, request)).header)
 
     async def finalize_upgrade(self, *, dry_run: bool = False) -> FinalizeUpgradeResult:
         """Increases the cluster's feature level after all nodes are upgraded. This enables new features and

@@ -12,15 +12,15 @@ import grpc.aio
 from google.protobuf.message import Message
 
 from kvraft.client.wire.endpoint import Endpoint, answer
-from kvraft.client.wire.method import Method
+from kvraft.client.wire.method import Method, rpc
 from kvraft.client.wire.status import error_of_attempt
 from kvraft.proxy.backend import Backend, Caller
 from kvraft.v1 import kv_pb2, lease_pb2
 
 ResponseT = TypeVar("ResponseT", bound=Message)
 
-_STREAM_RANGE = Method("/kvraft.v1.KvService/StreamRange", kv_pb2.StreamRangeResponse.FromString)
-_KEEP_ALIVE = Method("/kvraft.v1.LeaseService/KeepAliveLeases", lease_pb2.KeepAliveLeasesResponse.FromString)
+_STREAM_RANGE = rpc(kv_pb2.StreamRangeResponse)
+_KEEP_ALIVE = rpc(lease_pb2.KeepAliveLeasesResponse)
 
 _Stream = grpc.aio.UnaryStreamCall[Message, ResponseT] | grpc.aio.StreamStreamCall[Message, ResponseT]
 

@@ -18,13 +18,13 @@ from google.rpc import status_pb2
 from kvraft.api.limits import BATCH_CALL_MAX
 from kvraft.client.wire import tracing
 from kvraft.client.wire.endpoint import Endpoint, answer, failed
-from kvraft.client.wire.method import Method, ResponseT
+from kvraft.client.wire.method import Method, ResponseT, rpc
 from kvraft.client.wire.status import CODES, error_of_attempt, never_arrived
 from kvraft.process.tasks import cancel_and_wait
 from kvraft.v1 import pipeline_pb2
 from kvraft.wire.status import DETAILS_TRAILER
 
-_BATCH_CALL = Method("/kvraft.v1.PipelineService/BatchCall", pipeline_pb2.BatchCallResponse.FromString)
+_BATCH_CALL = rpc(pipeline_pb2.BatchCallResponse)
 LINGER_S = 0.005
 """Calls wait for the response to the previous batch, but at most this long."""
 CALL_BYTES_MAX = 16 << 10

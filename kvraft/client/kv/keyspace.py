@@ -15,7 +15,7 @@ from kvraft.client.kv.keys import KeyRange
 from kvraft.client.kv.ttl import check_lifetime, ttl_of
 from kvraft.client.results import GetResult, KeyValue, PutResult
 from kvraft.client.service import Service
-from kvraft.client.wire.method import Method
+from kvraft.client.wire.method import rpc
 from kvraft.v1 import kv_pb2, pipeline_pb2
 
 if TYPE_CHECKING:
@@ -36,9 +36,7 @@ if TYPE_CHECKING:
     from kvraft.client.kv.txn import TxnOperation, TxnResult
     from kvraft.client.kv.watch import EventBatch, EventKind, Watch
 
-_GET = Method("/kvraft.v1.KvService/Get", kv_pb2.GetResponse.FromString)
-_RANGE = Method("/kvraft.v1.KvService/Range", kv_pb2.RangeResponse.FromString)
-_LIST_OWNED_KEYS = Method("/kvraft.v1.KvService/ListOwnedKeys", kv_pb2.ListOwnedKeysResponse.FromString)
+_RANGE = rpc(kv_pb2.RangeResponse)
 
 EVERY_KEY = KeyRange()
 
@@ -96,7 +94,7 @@ class Kv(Service):
         if fields["min_revision"] or prefers_near or owner is not None:
             request = kv_pb2.GetRequest(key=key, owner=owner, **fields)
             await self._prepare(request)
-            response = await self._failover.call(_GET, request)
+            response = await self._failover.call(rpc(kv_pb2.GetResponse), request)
             header = Header.of(response.header)
         else:
             header, response = await self._pipeline.read(key, fields["consistency"])
@@ -228,7 +226,7 @@ class Kv(Service):
         level = consistency_fields(consistency)["consistency"]
         request = kv_pb2.ListOwnedKeysRequest(range=keys.to_message(), consistency=level)
         while True:
-            page = await self._failover.call(_LIST_OWNED_KEYS, request)
+            page = await self._failover.call(rpc(kv_pb2.ListOwnedKeysResponse), request)
             for each in page.keys:
                 yield each.owner, KeyValue.of(each.kv)
             if not page.next_page_token:

@@ -14,11 +14,11 @@ from kvraft.client.kv.keys import KeyRange
 from kvraft.client.results import KeyValue
 from kvraft.client.wire.endpoint import answer
 from kvraft.client.wire.failover import Failover
-from kvraft.client.wire.method import Method
+from kvraft.client.wire.method import rpc
 from kvraft.client.wire.status import error_of_attempt
 from kvraft.v1 import kv_pb2
 
-STREAM_RANGE = Method("/kvraft.v1.KvService/StreamRange", kv_pb2.StreamRangeResponse.FromString)
+STREAM_RANGE = rpc(kv_pb2.StreamRangeResponse)
 
 
 @dataclass(frozen=True, slots=True)

@@ -16,10 +16,10 @@ from kvraft.client.results import KeyValue
 from kvraft.client.wire.endpoint import Endpoint
 from kvraft.client.wire.failover import Failover
 from kvraft.client.wire.following import Feed, follow
-from kvraft.client.wire.method import Method
+from kvraft.client.wire.method import rpc
 from kvraft.v1 import kv_pb2
 
-WATCH = Method("/kvraft.v1.KvService/Watch", kv_pb2.WatchResponse.FromString)
+WATCH = rpc(kv_pb2.WatchResponse)
 _WATCH_ID = 1
 """Each watch has a stream of its own."""
 

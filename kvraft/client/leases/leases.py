@@ -37,13 +37,11 @@ from kvraft.client.leases.lease import GrantLeaseResult, Lease
 from kvraft.client.leases.results import GetLeaseResult, KeepAliveResult, LeasePage, RevokeLeaseResult
 from kvraft.client.releases import Releases
 from kvraft.client.wire.failover import Failover
-from kvraft.client.wire.method import Method
+from kvraft.client.wire.method import rpc
 from kvraft.client.wire.pipeline import Pipeline
 from kvraft.v1 import lease_pb2, pipeline_pb2
 
-_KEEP_ALIVE = Method("/kvraft.v1.LeaseService/KeepAliveLease", lease_pb2.KeepAliveLeaseResponse.FromString)
-_GET = Method("/kvraft.v1.LeaseService/GetLease", lease_pb2.GetLeaseResponse.FromString)
-_LIST = Method("/kvraft.v1.LeaseService/ListLeases", lease_pb2.ListLeasesResponse.FromString)
+_KEEP_ALIVE = rpc(lease_pb2.KeepAliveLeaseResponse)
 _RENEWALS_PER_TTL = 3
 _ATTEMPTS_PER_TTL = 6
 _PAUSE_S_MAX = 0.2
@@ -98,7 +96,7 @@ class Leases:
     ) -> GetLeaseResult:
         """Returns a lease's remaining TTL and, with `keys`, its attached keys."""
         request = lease_pb2.GetLeaseRequest(lease_id=lease_id, keys=keys, **consistency_fields(consistency))
-        response = await self._failover.call(_GET, request)
+        response = await self._failover.call(rpc(lease_pb2.GetLeaseResponse), request)
         found = GetLeaseResult.of(response)
         return found if keys else replace(found, keys=None, more_keys=None)
 
@@ -110,7 +108,7 @@ class Leases:
         request = lease_pb2.ListLeasesRequest(
             page_size=page_size, page_token=page_token, **consistency_fields(consistency)
         )
-        response = await self._failover.call(_LIST, request)
+        response = await self._failover.call(rpc(lease_pb2.ListLeasesResponse), request)
         return LeasePage.of(response)
 
     def hold(self, ttl_s: float = 10.0) -> HeldLease:

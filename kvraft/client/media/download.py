@@ -15,11 +15,11 @@ from kvraft.client.media.results import MediaFile, MediaResult
 from kvraft.client.wire.attempts import Attempts
 from kvraft.client.wire.endpoint import answer
 from kvraft.client.wire.failover import Failover
-from kvraft.client.wire.method import Method
+from kvraft.client.wire.method import rpc
 from kvraft.client.wire.status import error_of_attempt
 from kvraft.v1 import media_pb2
 
-_DOWNLOAD = Method("/kvraft.v1.MediaService/DownloadMedia", media_pb2.DownloadMediaResponse.FromString)
+_DOWNLOAD = rpc(media_pb2.DownloadMediaResponse)
 _STEP_BYTES = 256 << 10
 """The next chunk may take as long as this much took so far, in addition to the timeout."""
 

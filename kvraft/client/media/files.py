@@ -26,13 +26,9 @@ from kvraft.client.media.upload import check_size, upload
 from kvraft.client.messaging.message_parts import Media
 from kvraft.client.service import Service
 from kvraft.client.users.commands import write
-from kvraft.client.wire.method import Method
+from kvraft.client.wire.method import rpc
 from kvraft.v1 import media_pb2
 
-_SERVICE = "/kvraft.v1.MediaService/"
-_GET = Method(_SERVICE + "GetMedia", media_pb2.GetMediaResponse.FromString)
-_LIST = Method(_SERVICE + "ListMedia", media_pb2.ListMediaResponse.FromString)
-_ADOPT = Method(_SERVICE + "AdoptMediaStore", media_pb2.AdoptMediaStoreResponse.FromString)
 _TTL_S_MAX = 366 * 86_400
 
 
@@ -145,7 +141,7 @@ class MediaFiles(Service):
         request = media_pb2.GetMediaRequest(
             user_id=user_id, media_id=media_id, viewer_id=viewer_id, **consistency_fields(consistency)
         )
-        response = await self._failover.call(_GET, request)
+        response = await self._failover.call(rpc(media_pb2.GetMediaResponse), request)
         return MediaResult.of(response)
 
     async def list(
@@ -161,7 +157,7 @@ class MediaFiles(Service):
         request = media_pb2.ListMediaRequest(
             user_id=user_id, page_size=page_size, page_token=page_token, **consistency_fields(consistency)
         )
-        response = await self._failover.call(_LIST, request)
+        response = await self._failover.call(rpc(media_pb2.ListMediaResponse), request)
         return MediaPage.of(response)
 
     def all(self, user_id: str, *, consistency: Consistency = LINEARIZABLE) -> Listing[MediaFile]:
@@ -184,7 +180,7 @@ class MediaFiles(Service):
         `delete_unknown` also deletes the stored files that this cluster has no record of. Requires admin
         access to the cluster."""
         request = media_pb2.AdoptMediaStoreRequest(delete_unknown=delete_unknown)
-        response = await self._failover.call(_ADOPT, request)
+        response = await self._failover.call(rpc(media_pb2.AdoptMediaStoreResponse), request)
         return AdoptMediaStoreResult.of(response)
 
 

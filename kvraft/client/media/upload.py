@@ -14,11 +14,11 @@ from kvraft.client.errors import InvalidArgument
 from kvraft.client.media.local import Content, Progress
 from kvraft.client.wire.endpoint import answer
 from kvraft.client.wire.failover import Failover
-from kvraft.client.wire.method import Method
+from kvraft.client.wire.method import rpc
 from kvraft.client.wire.status import error_of_attempt
 from kvraft.v1 import media_pb2
 
-_UPLOAD = Method("/kvraft.v1.MediaService/UploadMedia", media_pb2.UploadMediaResponse.FromString)
+_UPLOAD = rpc(media_pb2.UploadMediaResponse)
 _CHUNK_BYTES = 64 << 10
 """Each must be sent within the timeout."""
 _BUFFERED_BYTES_MAX, _SLOW_BYTES_PER_S = 4 << 20, 16_000

@@ -23,14 +23,11 @@ from kvraft.client.messaging.change_results import (  # noqa: F401 - for old pic
 from kvraft.client.service import Service
 from kvraft.client.users.commands import write
 from kvraft.client.users.keep import KEEP, Keep
-from kvraft.client.wire.method import Method
+from kvraft.client.wire.method import rpc
 from kvraft.v1 import change_pb2, message_pb2
 
-_SERVICE = "/kvraft.v1.ChangeService/"
-_UPDATE = Method(f"{_SERVICE}UpdateSubscription", change_pb2.UpdateSubscriptionResponse.FromString)
-_DELETE = Method(f"{_SERVICE}DeleteSubscription", change_pb2.DeleteSubscriptionResponse.FromString)
-_LIST = Method(f"{_SERVICE}ListSubscriptions", change_pb2.ListSubscriptionsResponse.FromString)
-_LEASE = Method(f"{_SERVICE}LeaseChanges", change_pb2.LeaseChangesResponse.FromString)
+_LEASE_CHANGES = rpc(change_pb2.LeaseChangesResponse)
+_LIST = rpc(change_pb2.ListSubscriptionsResponse)
 
 
 @checked
@@ -117,13 +114,13 @@ class Changes(Service):
         elif max_age_s is not KEEP:
             subscription.max_age.FromMilliseconds(round(max_age_s * 1000))
         request = change_pb2.UpdateSubscriptionRequest(subscription=subscription)
-        response = await self._failover.call(_UPDATE, request)
+        response = await self._failover.call(rpc(change_pb2.UpdateSubscriptionResponse), request)
         return SubscribeResult.of(response)
 
     async def unsubscribe(self, name: str) -> UnsubscribeResult:
         """Deletes a subscription and its events, if it exists."""
         request = change_pb2.DeleteSubscriptionRequest(subscription=name)
-        response = await self._failover.call(_DELETE, request)
+        response = await self._failover.call(rpc(change_pb2.DeleteSubscriptionResponse), request)
         return UnsubscribeResult.of(response)
 
     async def subscriptions(self) -> SubscriptionList:
@@ -151,7 +148,7 @@ class Changes(Service):
         request.silent_messages = True  # for nodes of 0.9.0
         request.lease_duration.FromMilliseconds(round(lease_s * 1000))
         response = await long_polls.lease(
-            self._failover, _LEASE, request, wait_s=wait_s, leased=lambda each: each.batches
+            self._failover, _LEASE_CHANGES, request, wait_s=wait_s, leased=lambda each: each.batches
         )
         return LeaseChangesResult(Header.of(response.header), tuple(map(ChangeBatch.of, response.batches)))
 

@@ -25,16 +25,8 @@ from kvraft.client.messaging.reaction_results import Reaction, ReactionPage
 from kvraft.client.messaging.reactions import NO_REACTIONS, Reactions, ReactResult
 from kvraft.client.service import Service
 from kvraft.client.users.commands import write
-from kvraft.client.wire.method import Method
+from kvraft.client.wire.method import rpc
 from kvraft.v1 import history_pb2, message_pb2
-
-_SERVICE = "/kvraft.v1.HistoryService/"
-_CONVERSATIONS = Method(_SERVICE + "ListConversations", history_pb2.ListConversationsResponse.FromString)
-_CONVERSATION = Method(_SERVICE + "GetConversation", history_pb2.GetConversationResponse.FromString)
-_UNREAD_TOTAL = Method(_SERVICE + "GetUnreadTotal", history_pb2.GetUnreadTotalResponse.FromString)
-_SYNCHRONIZE = Method(_SERVICE + "Synchronize", history_pb2.SynchronizeResponse.FromString)
-_HISTORY = Method(_SERVICE + "ListHistory", history_pb2.ListHistoryResponse.FromString)
-_REACTIONS = Method(_SERVICE + "ListReactions", history_pb2.ListReactionsResponse.FromString)
 
 
 @checked
@@ -60,7 +52,7 @@ class History(Service):
         request = history_pb2.ListConversationsRequest(
             user_id=user_id, page_size=page_size, page_token=page_token, **consistency_fields(consistency)
         )
-        response = await self._failover.call(_CONVERSATIONS, request)
+        response = await self._failover.call(rpc(history_pb2.ListConversationsResponse), request)
         return ConversationPage.of(response)
 
     def all_conversations(
@@ -93,13 +85,13 @@ class History(Service):
             omit_read_markers=omit_read_markers,
             **consistency_fields(consistency),
         )
-        response = await self._failover.call(_CONVERSATION, request)
+        response = await self._failover.call(rpc(history_pb2.GetConversationResponse), request)
         return ConversationResult.of(response)
 
     async def unread_total(self, user_id: str, *, consistency: Consistency = LINEARIZABLE) -> UnreadTotal:
         """Returns the number of unread messages in all of a user's conversations."""
         request = history_pb2.GetUnreadTotalRequest(user_id=user_id, **consistency_fields(consistency))
-        response = await self._failover.call(_UNREAD_TOTAL, request)
+        response = await self._failover.call(rpc(history_pb2.GetUnreadTotalResponse), request)
         return UnreadTotal.of(response)
 
     async def messages(
@@ -130,7 +122,7 @@ class History(Service):
             page_token=page_token,
             **consistency_fields(consistency),
         )
-        response = await self._failover.call(_HISTORY, request)
+        response = await self._failover.call(rpc(history_pb2.ListHistoryResponse), request)
         return HistoryPage.of(response)
 
     def all_messages(
@@ -170,7 +162,7 @@ class History(Service):
         request = history_pb2.SynchronizeRequest(
             user_id=user_id, cursor=cursor, page_size=page_size, reactions=reactions
         )
-        response = await self._failover.call(_SYNCHRONIZE, request)
+        response = await self._failover.call(rpc(history_pb2.SynchronizeResponse), request)
         return SynchronizeResult.of(response)
 
     async def react(
@@ -239,7 +231,7 @@ class History(Service):
             page_token=page_token,
             **consistency_fields(consistency),
         )
-        response = await self._failover.call(_REACTIONS, request)
+        response = await self._failover.call(rpc(history_pb2.ListReactionsResponse), request)
         return ReactionPage.of(response)
 
     def all_reactions(

@@ -54,19 +54,12 @@ from kvraft.client.users.sessions import Sessions
 from kvraft.client.wire.attempts import is_retried
 from kvraft.client.wire.batch_stream import SHARED_CALLS_MIN
 from kvraft.client.wire.failover import Failover
-from kvraft.client.wire.method import Method
+from kvraft.client.wire.method import rpc
 from kvraft.client.wire.pipeline import Pipeline
 from kvraft.client.wire.status import doubt_results, error_of_batch, in_doubt
 from kvraft.v1 import common_pb2, message_pb2, pipeline_pb2
 
 _BOUNDED_PURGES_LEVEL = 9
-_SERVICE = "/kvraft.v1.MessageService/"
-_SEND = Method(_SERVICE + "SendMessage", message_pb2.SendMessageResponse.FromString)
-_BATCH = Method(_SERVICE + "BatchSendMessages", message_pb2.BatchSendMessagesResponse.FromString)
-_PULL = Method(_SERVICE + "PullMessages", message_pb2.PullMessagesResponse.FromString)
-_QUEUE = Method(_SERVICE + "GetQueue", message_pb2.GetQueueResponse.FromString)
-_QUEUES = Method(_SERVICE + "ListQueues", message_pb2.ListQueuesResponse.FromString)
-_DEAD = Method(_SERVICE + "ListDeadLetters", message_pb2.ListDeadLettersResponse.FromString)
 
 
 @checked
@@ -162,7 +155,7 @@ class Messages:
             rest = requests[len(found) :]
             batch = message_pb2.BatchSendMessagesRequest(requests=rest, allow_partial=True)
             try:
-                response = await self._failover.call(_BATCH, batch)
+                response = await self._failover.call(rpc(message_pb2.BatchSendMessagesResponse), batch)
             except KvraftError as error:
                 raise in_doubt(error, maybe_applied=bool(found)) from None
             if is_in_doubt:
@@ -202,7 +195,7 @@ class Messages:
         if message.ephemeral:
             # Only the leader knows who is connected. Nothing is stored, so it may be sent again; who got it
             # twice sees the same message.
-            sent = await self._leader.call(_SEND, request)
+            sent = await self._leader.call(rpc(message_pb2.SendMessageResponse), request)
             return SendResult.of(Header.of(sent.header), message_id, sent)
         header, response = await write(self._pipeline, "send_message", request)
         return SendResult.of(header, message_id, response)
@@ -384,7 +377,7 @@ class Messages:
             )
             request.silent_messages = True  # for nodes of 0.9.0
             request.wait.FromMilliseconds(round(part_s * 1000))
-            response = await self._failover.call(_PULL, request)
+            response = await self._failover.call(rpc(message_pb2.PullMessagesResponse), request)
             if response.deliveries or clock() >= ends_at_s:
                 return PullResult.of(response)
 
@@ -422,7 +415,7 @@ class Messages:
         request = message_pb2.GetQueueRequest(
             user_id=user_id, device_id=device_id, **consistency_fields(consistency)
         )
-        response = await self._failover.call(_QUEUE, request)
+        response = await self._failover.call(rpc(message_pb2.GetQueueResponse), request)
         return QueueResult.of(response)
 
     async def queues(
@@ -446,7 +439,7 @@ class Messages:
             allow_partial=allow_partial,
             **consistency_fields(consistency),
         )
-        response = await self._failover.call(_QUEUES, request)
+        response = await self._failover.call(rpc(message_pb2.ListQueuesResponse), request)
         return QueuePage.of(response)
 
     def all_queues(
@@ -491,7 +484,7 @@ class Messages:
             silent_messages=True,
             **consistency_fields(consistency),
         )
-        response = await self._failover.call(_DEAD, request)
+        response = await self._failover.call(rpc(message_pb2.ListDeadLettersResponse), request)
         return DeadLetterPage.of(response)
 
     @ignores_removed

@@ -26,10 +26,9 @@ from kvraft.client.messaging.push_results import (
 )
 from kvraft.client.service import Service
 from kvraft.client.users.commands import write
-from kvraft.client.wire.method import Method
+from kvraft.client.wire.method import Method, rpc
 from kvraft.v1 import common_pb2, push_pb2
 
-_TOKENS = Method("/kvraft.v1.PushService/ListPushTokens", push_pb2.ListPushTokensResponse.FromString)
 _LEASE = Method("/kvraft.v1.PushService/LeasePushEntries", push_pb2.LeasePushEntriesResponse.FromString)
 
 
@@ -262,7 +261,7 @@ class Push(Service):
         request = push_pb2.ListPushTokensRequest(
             user_id=user_id, device_id=device_id, **consistency_fields(consistency)
         )
-        response = await self._failover.call(_TOKENS, request)
+        response = await self._failover.call(rpc(push_pb2.ListPushTokensResponse), request)
         tokens, lost = map(PushToken.of, response.tokens), map(LostPushToken.of, response.lost_tokens)
         return PushTokenList(Header.of(response.header), tuple(tokens), tuple(lost))
 

@@ -25,11 +25,10 @@ from kvraft.client.wire.attempts import Attempts
 from kvraft.client.wire.endpoint import Endpoint
 from kvraft.client.wire.failover import Failover
 from kvraft.client.wire.leader import LeaderTracker
-from kvraft.client.wire.method import Method
+from kvraft.client.wire.method import rpc
 from kvraft.client.wire.status import error_from_status, error_of_batch
 from kvraft.v1 import message_pb2, pipeline_pb2
 
-_RECEIVE = Method("/kvraft.v1.MessageService/ReceiveMessages", message_pb2.ReceiveMessagesResponse.FromString)
 COMMANDS_MAX = 1_000
 """Of one frame."""
 DETACH_S = 5.0
@@ -297,7 +296,7 @@ class _Listening:
     async def run(self) -> KvraftError:
         """Serves the stream until it ends. Returns why it did. Raises AioRpcError."""
         self._stream.begin()
-        call = self._endpoint.bidirectional(_RECEIVE, self)
+        call = self._endpoint.bidirectional(rpc(message_pb2.ReceiveMessagesResponse), self)
         watchdog = asyncio.create_task(self._run_watchdog(call), name="kvraft-receive-watchdog")
         try:
             while self._stream.has_devices:

@@ -11,6 +11,7 @@ import contextlib
 import os
 from collections import deque
 from collections.abc import AsyncGenerator, Iterator
+from dataclasses import replace
 
 from google.protobuf.duration_pb2 import Duration
 
@@ -30,12 +31,12 @@ from kvraft.client.messaging.message_parts import ContentType
 from kvraft.client.releases import Releases
 from kvraft.client.users.commands import write
 from kvraft.client.wire.failover import Failover
-from kvraft.client.wire.method import Method
+from kvraft.client.wire.method import rpc
 from kvraft.client.wire.pipeline import Pipeline
 from kvraft.v1 import message_pb2
 from kvraft.v1.message_pb2 import AcknowledgeMessagesRequest, LeaseMessagesResponse
 
-_LEASE = Method("/kvraft.v1.MessageService/LeaseMessages", LeaseMessagesResponse.FromString, is_keyed=True)
+_LEASE = replace(rpc(LeaseMessagesResponse), is_keyed=True)
 _POLL_S_MAX = 30.0
 _EMPTY_POLL_S = 0.25
 """How often a worker with `until_empty` looks whether the others have finished."""

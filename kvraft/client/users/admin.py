@@ -48,27 +48,19 @@ from kvraft.client.users.policy import (
 from kvraft.client.users.quotas import QuotasResult, UpdateQuotasResult, UserStatus
 from kvraft.client.users.retention import Retention
 from kvraft.client.wire.failover import Failover
-from kvraft.client.wire.method import Method
+from kvraft.client.wire.method import rpc
 from kvraft.client.wire.server_stream import responses_of
 from kvraft.v1 import admin_pb2
 
-_EXPORT = Method("/kvraft.v1.AdminService/ExportUser", admin_pb2.ExportUserResponse.FromString)
-_ERASURE = Method("/kvraft.v1.AdminService/GetErasure", admin_pb2.GetErasureResponse.FromString)
-_FORCE = Method("/kvraft.v1.AdminService/ForceRewrite", admin_pb2.ForceRewriteResponse.FromString)
+_EXPORT_USER = rpc(admin_pb2.ExportUserResponse)
+_CHECK_STATE = rpc(admin_pb2.CheckStateResponse)
+_FORCE_REWRITE = rpc(admin_pb2.ForceRewriteResponse)
+_GET_LIFETIME_POLICY = rpc(admin_pb2.GetLifetimePolicyResponse)
+_GET_ERASURE = rpc(admin_pb2.GetErasureResponse)
 _LEADER_S = 2.0
 _JOB_QUEUES_LEVEL = 9
 _HISTORY_POLICY_LEVEL = 9
-_STATUS = Method("/kvraft.v1.AdminService/GetUserStatus", admin_pb2.GetUserStatusResponse.FromString)
-_LOOKUP = Method("/kvraft.v1.AdminService/LookupMessage", admin_pb2.LookupMessageResponse.FromString)
-_UNDELIVERED = Method(
-    "/kvraft.v1.AdminService/GetUndeliveredMessages", admin_pb2.GetUndeliveredMessagesResponse.FromString
-)
-_POLICY = Method("/kvraft.v1.AdminService/GetLifetimePolicy", admin_pb2.GetLifetimePolicyResponse.FromString)
-_PREVIEW = Method(
-    "/kvraft.v1.AdminService/PreviewLifetimePolicy", admin_pb2.PreviewLifetimePolicyResponse.FromString
-)
-_CHECK = Method("/kvraft.v1.AdminService/CheckState", admin_pb2.CheckStateResponse.FromString)
-_AUDIT = Method("/kvraft.v1.AdminService/ListAuditEntries", admin_pb2.ListAuditEntriesResponse.FromString)
+_STATUS = rpc(admin_pb2.GetUserStatusResponse)
 
 
 @dataclass(frozen=True, slots=True)
@@ -142,7 +134,7 @@ class UserExport:
 
     async def pages(self) -> AsyncGenerator[tuple[dict[str, Any], ...], None]:
         """Yields the lines in pages, as received."""
-        async with aclosing(responses_of(self._failover, _EXPORT, self._request)) as responses:
+        async with aclosing(responses_of(self._failover, _EXPORT_USER, self._request)) as responses:
             async for response in responses:
                 yield tuple(json.loads(line) for line in response.lines.splitlines())
 
@@ -166,7 +158,7 @@ class StateCheck:
 
     async def pages(self) -> AsyncGenerator[tuple[CheckProgress, ...], None]:
         """Yields one page per progress report."""
-        async with aclosing(responses_of(self._failover, _CHECK, self._request)) as responses:
+        async with aclosing(responses_of(self._failover, _CHECK_STATE, self._request)) as responses:
             async for response in responses:
                 yield (CheckProgress.of(response),)
 
@@ -209,13 +201,13 @@ class Admin(Service):
     async def force_rewrite(self) -> Header:
         """Makes every node remove the users erased so far from its files now, regardless of the delay and the
         time budget. On a sharded cluster, it covers only the cell of the responding node."""
-        response = await self._failover.call(_FORCE, admin_pb2.ForceRewriteRequest())
+        response = await self._failover.call(_FORCE_REWRITE, admin_pb2.ForceRewriteRequest())
         return Header.of(response.header)
 
     async def _query_all(self, request: admin_pb2.GetErasureRequest) -> dict[str, Erasure | KvraftError]:
         async def query(endpoint: str) -> Erasure | KvraftError:
             try:
-                return Erasure.of(await self._failover.call_at(endpoint, _ERASURE, request))
+                return Erasure.of(await self._failover.call_at(endpoint, _GET_ERASURE, request))
             except KvraftError as error:
                 return error
 
@@ -266,13 +258,13 @@ class Admin(Service):
         request = admin_pb2.LookupMessageRequest(
             user_id=to, sender_id=sender_id, message_id=message_id, group_id=group, note=note
         )
-        return MessageLookup.of(await self._failover.call(_LOOKUP, request))
+        return MessageLookup.of(await self._failover.call(rpc(admin_pb2.LookupMessageResponse), request))
 
     async def undelivered_messages(self, user_id: str) -> UndeliveredMessages:
         """Returns the last 20 cases in 7 days in which a message skipped a queue of the user or left it
         unacknowledged. Raises NotFound (USER_NOT_FOUND)."""
         request = admin_pb2.GetUndeliveredMessagesRequest(user_id=user_id)
-        response = await self._failover.call(_UNDELIVERED, request)
+        response = await self._failover.call(rpc(admin_pb2.GetUndeliveredMessagesResponse), request)
         return convert(UndeliveredMessages, response)
 
     async def quotas(self) -> QuotasResult:
@@ -340,7 +332,7 @@ class Admin(Service):
 
     async def lifetime_policy(self) -> LifetimePolicyResult:
         """Returns the cluster's lifetime policy."""
-        response = await self._failover.call(_POLICY, admin_pb2.GetLifetimePolicyRequest())
+        response = await self._failover.call(_GET_LIFETIME_POLICY, admin_pb2.GetLifetimePolicyRequest())
         return LifetimePolicyResult.of(response)
 
     async def preview_lifetime_policy(self) -> LifetimePolicyPreview:
@@ -350,7 +342,7 @@ class Admin(Service):
         while not pages or pages[-1].next_page_token:
             token = pages[-1].next_page_token if pages else ""
             request = admin_pb2.PreviewLifetimePolicyRequest(page_token=token)
-            pages.append(await self._failover.call(_PREVIEW, request))
+            pages.append(await self._failover.call(rpc(admin_pb2.PreviewLifetimePolicyResponse), request))
         return LifetimePolicyPreview(
             sum(page.expired_dead_letters for page in pages),
             sum(page.other_dead_letters for page in pages),
@@ -387,7 +379,7 @@ class Admin(Service):
             with_deletions=with_deletions,
             **consistency_fields(consistency),
         )
-        response = await self._failover.call(_AUDIT, request)
+        response = await self._failover.call(rpc(admin_pb2.ListAuditEntriesResponse), request)
         return AuditPage.of(response)
 
     def all_audit_entries(

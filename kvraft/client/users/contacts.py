@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import os
 from collections.abc import Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from datetime import datetime
 from functools import partial
 
@@ -31,18 +31,11 @@ from kvraft.client.users.contact_results import (
     UploadContactsResult,
 )
 from kvraft.client.users.keep import KEEP, Keep
-from kvraft.client.wire.method import Method
+from kvraft.client.wire.method import rpc
 from kvraft.v1 import contact_pb2
 
-_GET = Method("/kvraft.v1.ContactService/GetContact", contact_pb2.GetContactResponse.FromString)
-_UPLOAD = Method(
-    "/kvraft.v1.ContactService/UploadContacts", contact_pb2.UploadContactsResponse.FromString, is_keyed=True
-)
-_FIND_USERS = Method("/kvraft.v1.ContactService/FindUsers", contact_pb2.FindUsersResponse.FromString)
-_LIST = Method("/kvraft.v1.ContactService/ListContacts", contact_pb2.ListContactsResponse.FromString)
-_LIST_BLOCKED = Method(
-    "/kvraft.v1.ContactService/ListBlockedUsers", contact_pb2.ListBlockedUsersResponse.FromString
-)
+_UPLOAD = replace(rpc(contact_pb2.UploadContactsResponse), is_keyed=True)
+_LIST = rpc(contact_pb2.ListContactsResponse)
 
 
 @checked
@@ -133,7 +126,7 @@ class Contacts(Service):
     async def find_users(self, user_ids: Sequence[str]) -> FindUsersResult:
         """Returns which of 1 to 1,000 IDs belong to users. It needs read access to each of them."""
         request = contact_pb2.FindUsersRequest(user_ids=user_ids)
-        return FindUsersResult.of(await self._failover.call(_FIND_USERS, request))
+        return FindUsersResult.of(await self._failover.call(rpc(contact_pb2.FindUsersResponse), request))
 
     async def get(
         self, user_id: str, contact_id: str, *, consistency: Consistency = LINEARIZABLE
@@ -142,7 +135,7 @@ class Contacts(Service):
         request = contact_pb2.GetContactRequest(
             user_id=user_id, contact_id=contact_id, **consistency_fields(consistency)
         )
-        response = await self._failover.call(_GET, request)
+        response = await self._failover.call(rpc(contact_pb2.GetContactResponse), request)
         return GetContactResult.of(response)
 
     async def delete(self, user_id: str, contact_id: str, *, etag: str = "") -> DeleteContactResult:
@@ -230,7 +223,7 @@ class Contacts(Service):
         request = contact_pb2.ListBlockedUsersRequest(
             user_id=user_id, page_size=page_size, page_token=page_token, **consistency_fields(consistency)
         )
-        response = await self._failover.call(_LIST_BLOCKED, request)
+        response = await self._failover.call(rpc(contact_pb2.ListBlockedUsersResponse), request)
         return BlockedPage.of(response)
 
     def all_blocked(self, user_id: str, *, consistency: Consistency = LINEARIZABLE) -> Listing[BlockedUser]:

@@ -26,14 +26,8 @@ from kvraft.client.users.group_results import (
 )
 from kvraft.client.users.keep import KEEP, Keep
 from kvraft.client.users.retention import Retention, set_lifetime
-from kvraft.client.wire.method import Method
+from kvraft.client.wire.method import rpc
 from kvraft.v1 import group_pb2
-
-_GET = Method("/kvraft.v1.GroupService/GetGroup", group_pb2.GetGroupResponse.FromString)
-_LIST_MEMBERS = Method(
-    "/kvraft.v1.GroupService/ListGroupMembers", group_pb2.ListGroupMembersResponse.FromString
-)
-_LIST_OF_USER = Method("/kvraft.v1.GroupService/ListUserGroups", group_pb2.ListUserGroupsResponse.FromString)
 
 
 @checked
@@ -81,7 +75,7 @@ class Groups(Service):
     async def get(self, group_id: str, *, consistency: Consistency = LINEARIZABLE) -> GroupResult:
         """Reads a group, without its members."""
         request = group_pb2.GetGroupRequest(group_id=group_id, **consistency_fields(consistency))
-        response = await self._failover.call(_GET, request)
+        response = await self._failover.call(rpc(group_pb2.GetGroupResponse), request)
         return GroupResult.of(response)
 
     async def update(
@@ -178,7 +172,7 @@ class Groups(Service):
         request = group_pb2.ListGroupMembersRequest(
             group_id=group_id, page_size=page_size, page_token=page_token, **consistency_fields(consistency)
         )
-        response = await self._failover.call(_LIST_MEMBERS, request)
+        response = await self._failover.call(rpc(group_pb2.ListGroupMembersResponse), request)
         return MemberPage.of(response)
 
     def all_members(self, group_id: str, *, consistency: Consistency = LINEARIZABLE) -> Listing[GroupMember]:
@@ -198,7 +192,7 @@ class Groups(Service):
         request = group_pb2.ListUserGroupsRequest(
             user_id=user_id, page_size=page_size, page_token=page_token, **consistency_fields(consistency)
         )
-        response = await self._failover.call(_LIST_OF_USER, request)
+        response = await self._failover.call(rpc(group_pb2.ListUserGroupsResponse), request)
         return UserGroupPage.of(response)
 
     def all_of_user(self, user_id: str, *, consistency: Consistency = LINEARIZABLE) -> Listing[UserGroup]:

@@ -32,13 +32,8 @@ from kvraft.client.users.prekey_results import (  # noqa: F401 - for old pickles
     TakePrekeysResult,
     UploadPrekeysResult,
 )
-from kvraft.client.wire.method import Method
+from kvraft.client.wire.method import rpc
 from kvraft.v1 import prekey_pb2
-
-_COUNT = Method("/kvraft.v1.PrekeyService/CountPrekeys", prekey_pb2.CountPrekeysResponse.FromString)
-_GET_DIRECTORY = Method(
-    "/kvraft.v1.PrekeyService/GetDeviceDirectory", prekey_pb2.GetDeviceDirectoryResponse.FromString
-)
 
 
 @dataclass(frozen=True, slots=True)
@@ -109,7 +104,7 @@ class Prekeys(Service):
     async def count(self, user_id: str, *, consistency: Consistency = LINEARIZABLE) -> PrekeyCountsResult:
         """Returns the remaining prekeys of a user's devices, so that they can upload more when low."""
         request = prekey_pb2.CountPrekeysRequest(user_id=user_id, **consistency_fields(consistency))
-        response = await self._failover.call(_COUNT, request)
+        response = await self._failover.call(rpc(prekey_pb2.CountPrekeysResponse), request)
         return PrekeyCountsResult.of(response)
 
     async def directory(self, user_id: str, *, peer: str = "", group: str = "") -> DeviceDirectory:
@@ -120,7 +115,7 @@ class Prekeys(Service):
         )
         devices: list[DirectoryEntry] = []
         while True:
-            page = await self._failover.call(_GET_DIRECTORY, request)
+            page = await self._failover.call(rpc(prekey_pb2.GetDeviceDirectoryResponse), request)
             devices += map(DirectoryEntry.of, page.devices)
             if not page.next_page_token:
                 return DeviceDirectory(Header.of(page.header), tuple(devices), page.version)

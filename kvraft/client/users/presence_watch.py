@@ -13,12 +13,12 @@ from kvraft.client.users.session_results import Presence
 from kvraft.client.wire.endpoint import answer
 from kvraft.client.wire.failover import Failover
 from kvraft.client.wire.following import ELECTION_S_MAX
-from kvraft.client.wire.method import Method
+from kvraft.client.wire.method import rpc
 from kvraft.client.wire.stalls import on_stall
 from kvraft.client.wire.status import error_of_attempt
 from kvraft.v1 import session_pb2
 
-_WATCH = Method("/kvraft.v1.SessionService/WatchPresence", session_pb2.WatchPresenceResponse.FromString)
+_WATCH = rpc(session_pb2.WatchPresenceResponse)
 _TRY_ANOTHER_NODE = frozenset({"OVERLOADED", "SLOW_CONSUMER"})
 _SILENCE_S_MAX = 15.0
 """An idle stream receives an empty response every 10 s."""

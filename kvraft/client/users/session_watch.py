@@ -13,10 +13,8 @@ from kvraft.client.users.session_results import SessionEvent, SessionEventKind  
 from kvraft.client.wire.endpoint import Endpoint
 from kvraft.client.wire.failover import Failover
 from kvraft.client.wire.following import Feed, follow
-from kvraft.client.wire.method import Method
+from kvraft.client.wire.method import rpc
 from kvraft.v1 import session_pb2
-
-_WATCH = Method("/kvraft.v1.SessionService/WatchSessions", session_pb2.WatchSessionsResponse.FromString)
 
 
 @dataclass(frozen=True, slots=True)
@@ -76,7 +74,7 @@ class _SessionFeed(Feed[session_pb2.WatchSessionsResponse, SessionEvent]):
         request = session_pb2.WatchSessionsRequest(
             user_ids=self._watch.user_ids, lease_id=self._watch.lease_id, from_revision=self.position
         )
-        return endpoint.stream(_WATCH, request)
+        return endpoint.stream(rpc(session_pb2.WatchSessionsResponse), request)
 
     def changes(self, response: session_pb2.WatchSessionsResponse) -> Iterator[SessionEvent]:
         return map(SessionEvent.of, response.events)

@@ -34,16 +34,9 @@ from kvraft.client.users.session_results import (
 )
 from kvraft.client.users.session_watch import SessionWatch
 from kvraft.client.wire.failover import Failover
-from kvraft.client.wire.method import Method
+from kvraft.client.wire.method import rpc
 from kvraft.client.wire.pipeline import Pipeline
 from kvraft.v1 import session_pb2
-
-_SERVICE = "/kvraft.v1.SessionService/"
-_LIST_DEVICES = Method(_SERVICE + "ListDevices", session_pb2.ListDevicesResponse.FromString)
-_REVOKE = Method("/kvraft.v1.SessionService/RevokeSessions", session_pb2.RevokeSessionsResponse.FromString)
-_GET = Method(_SERVICE + "GetSession", session_pb2.GetSessionResponse.FromString)
-_LIST = Method(_SERVICE + "ListSessions", session_pb2.ListSessionsResponse.FromString)
-_PRESENCE = Method(_SERVICE + "GetPresence", session_pb2.GetPresenceResponse.FromString)
 
 
 @checked
@@ -72,7 +65,7 @@ class Sessions:
     async def list_devices(self, user_id: str, *, consistency: Consistency = LINEARIZABLE) -> DeviceList:
         """Lists a user's devices."""
         request = session_pb2.ListDevicesRequest(user_id=user_id, **consistency_fields(consistency))
-        response = await self._failover.call(_LIST_DEVICES, request)
+        response = await self._failover.call(rpc(session_pb2.ListDevicesResponse), request)
         return DeviceList.of(response)
 
     async def remove_device(self, user_id: str, device_id: str) -> RemoveDeviceResult:
@@ -127,7 +120,7 @@ class Sessions:
         request = session_pb2.RevokeSessionsRequest(user_id=user_id, device_id=device_id, stolen=True)
         # Not batched: the node may hold the response for a second, which would delay other writes.
         request.request_id.idempotency_key = os.urandom(16)
-        response = await self._failover.attempts().call(_REVOKE, request)
+        response = await self._failover.attempts().call(rpc(session_pb2.RevokeSessionsResponse), request)
         return RevokeSessionsResult.of(response)
 
     async def get(
@@ -137,7 +130,7 @@ class Sessions:
         request = session_pb2.GetSessionRequest(
             user_id=user_id, device_id=device_id, **consistency_fields(consistency)
         )
-        response = await self._failover.call(_GET, request)
+        response = await self._failover.call(rpc(session_pb2.GetSessionResponse), request)
         return GetSessionResult.of(response)
 
     async def list(
@@ -165,7 +158,7 @@ class Sessions:
             request.user_id = user_id
         else:
             request.lease_id = lease_id
-        response = await self._failover.call(_LIST, request)
+        response = await self._failover.call(rpc(session_pb2.ListSessionsResponse), request)
         return SessionPage.of(response)
 
     def all(self, lease_id: int, *, consistency: Consistency = LINEARIZABLE) -> Listing[Session]:
@@ -194,7 +187,7 @@ class Sessions:
         request = session_pb2.GetPresenceRequest(
             viewer_id=viewer_id, user_ids=user_ids, **consistency_fields(consistency)
         )
-        response = await self._failover.call(_PRESENCE, request)
+        response = await self._failover.call(rpc(session_pb2.GetPresenceResponse), request)
         return PresenceResult.of(response)
 
     def watch_presence(self, viewer_id: str, user_ids: Sequence[str]) -> PresenceWatch:

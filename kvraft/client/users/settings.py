@@ -23,14 +23,8 @@ from kvraft.client.users.settings_results import (  # noqa: F401 - for old pickl
     SettingsResult,
     UserSettings,
 )
-from kvraft.client.wire.method import Method
+from kvraft.client.wire.method import rpc
 from kvraft.v1 import history_pb2, message_pb2, settings_pb2
-
-_GET = Method("/kvraft.v1.SettingsService/GetUserSettings", settings_pb2.GetUserSettingsResponse.FromString)
-_CONVERSATIONS = Method(
-    "/kvraft.v1.HistoryService/ListConversationSettings",
-    history_pb2.ListConversationSettingsResponse.FromString,
-)
 
 
 @checked
@@ -43,7 +37,7 @@ class Settings(Service):
     async def get(self, user_id: str, *, consistency: Consistency = LINEARIZABLE) -> SettingsResult:
         """Returns a user's settings."""
         request = settings_pb2.GetUserSettingsRequest(user_id=user_id, **consistency_fields(consistency))
-        response = await self._failover.call(_GET, request)
+        response = await self._failover.call(rpc(settings_pb2.GetUserSettingsResponse), request)
         return SettingsResult.of(response)
 
     async def update(
@@ -117,7 +111,7 @@ class Settings(Service):
         request = history_pb2.ListConversationSettingsRequest(
             user_id=user_id, page_size=page_size, page_token=page_token, **consistency_fields(consistency)
         )
-        response = await self._failover.call(_CONVERSATIONS, request)
+        response = await self._failover.call(rpc(history_pb2.ListConversationSettingsResponse), request)
         return ConversationSettingsPage.of(response)
 
     def all_conversations(

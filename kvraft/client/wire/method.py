@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from dataclasses import dataclass, field
-from functools import cache
 from typing import Any, Generic, TypeVar
 
 from google.protobuf.message import Message
@@ -43,14 +42,19 @@ class Method(Generic[ResponseT]):
         return self.path.rpartition("/")[2]
 
 
-@cache
-def rpc(response: type[ResponseT], *, is_keyed: bool = False) -> Method[ResponseT]:
-    """Returns the RPC that has this response, which the same proto file declares."""
-    descriptor: Any = response.DESCRIPTOR
-    methods = (each for service in descriptor.file.services_by_name.values() for each in service.methods)
-    (method,) = (each for each in methods if each.output_type is descriptor)
-    path = f"/{method.containing_service.full_name}/{method.name}"
-    return Method(path, response.FromString, is_keyed=is_keyed)
+_METHODS: dict[type[Message], Method[Any]] = {}
+
+
+def rpc(response: type[ResponseT]) -> Method[ResponseT]:
+    """Returns the RPC that has this response. It must be declared in the same proto file."""
+    if response not in _METHODS:
+        descriptor: Any = response.DESCRIPTOR
+        methods = (each for service in descriptor.file.services_by_name.values() for each in service.methods)
+        (found,) = (each for each in methods if each.output_type is descriptor)
+        _METHODS[response] = Method(
+            f"/{found.containing_service.full_name}/{found.name}", response.FromString
+        )
+    return _METHODS[response]
 
 
 def serialize(request: Message) -> bytes:
