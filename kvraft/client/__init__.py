@@ -37,6 +37,7 @@ Modules:
     cell_restore         the outcome of restoring one cell
     backup_stream        backup downloads
     auth, grants         authentication, RBAC and permissions
+    grant_kinds          access levels and resources
     kv/                  reads, writes, transactions and watches
     leases/              leases and automatic renewal
     users/               devices, sessions, prekeys, contacts, groups, settings, quotas and administration
@@ -92,7 +93,7 @@ _NAMES = {
         "Unauthenticated",
         "Unavailable",
     ),
-    "grants": ("Access", "Grant", "Resource", "Users"),
+    "grants": ("Grant", "Users"),
     "header": ("Header",),
     "kv.compare": ("Compare",),
     "kv.follow": ("KeySnapshot",),

@@ -35,9 +35,7 @@ from kvraft.client.errors import RefusedError as RefusedError
 from kvraft.client.errors import ResourceExhausted as ResourceExhausted
 from kvraft.client.errors import Unauthenticated as Unauthenticated
 from kvraft.client.errors import Unavailable as Unavailable
-from kvraft.client.grants import Access as Access
 from kvraft.client.grants import Grant as Grant
-from kvraft.client.grants import Resource as Resource
 from kvraft.client.grants import Users as Users
 from kvraft.client.header import Header as Header
 from kvraft.client.kv.compare import Compare as Compare
@@ -153,6 +151,8 @@ from kvraft.client.cluster_results import Member as Member
 from kvraft.client.cluster_results import OwnerSize as OwnerSize
 from kvraft.client.cluster_results import Role as Role
 from kvraft.client.cluster_results import UpdateMemberResult as UpdateMemberResult
+from kvraft.client.grant_kinds import Access as Access
+from kvraft.client.grant_kinds import Resource as Resource
 from kvraft.client.kv.results import BatchWriteResult as BatchWriteResult
 from kvraft.client.kv.results import CompareAndSetResult as CompareAndSetResult
 from kvraft.client.kv.results import CountResult as CountResult

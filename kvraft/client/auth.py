@@ -14,7 +14,8 @@ from kvraft.api.authorization import new_token
 from kvraft.api.subjects import user_id_of as user_id_of  # noqa: PLC0414 - `kvraft.client` exports it
 from kvraft.client.arguments import checked
 from kvraft.client.auth_results import AuthRole, AuthState, Issuer, Principal, Token, WhoAmIResult  # noqa: F401 - for old pickles
-from kvraft.client.grants import Access, Grant, Resource, Users  # noqa: F401 - for old pickles
+from kvraft.client.grant_kinds import Access, Resource  # noqa: F401 - for old pickles
+from kvraft.client.grants import Grant, Users  # noqa: F401 - for old pickles
 from kvraft.client.header import Header
 from kvraft.client.service import Service
 from kvraft.client.users.commands import write

@@ -3,59 +3,14 @@
 from __future__ import annotations
 
 from dataclasses import dataclass
-from enum import StrEnum
 
 from kvraft.client.arguments import checked
+from kvraft.client.grant_kinds import ACCESS_NUMBERS, RESOURCE_NUMBERS, Access, Resource
 from kvraft.client.kv.keys import KeyRange
-from kvraft.v1 import auth_pb2, operation_pb2
+from kvraft.v1 import auth_pb2
 
 FORM = "ACCESS:keys:PREFIX, ACCESS:users:PREFIX or ACCESS:RESOURCE"
 """The syntax of a grant."""
-
-
-class Access(StrEnum):
-    """An access level. Each level includes the lower ones."""
-
-    READ = "read"
-    WRITE = "write"
-    ADMIN = "admin"
-    """Permission to export and erase users, operate the cluster or change permissions."""
-
-
-class Resource(StrEnum):
-    """A cluster-wide resource on which access can be granted."""
-
-    CLUSTER = "cluster"
-    AUTH = "auth"
-    """The RBAC configuration."""
-    ALL_DATA = "all-data"
-    """All stored data. Backups require read access to it."""
-    PUSH_FEED = "push-feed"
-    """The feed of offline devices and their push tokens. A push worker requires write access to it."""
-    CHANGE_FEED = "change-feed"
-    """The change feed, with the messages of all users. A worker requires write access to it."""
-
-
-_ACCESSES = {
-    Access.READ: operation_pb2.ACCESS_READ,
-    Access.WRITE: operation_pb2.ACCESS_WRITE,
-    Access.ADMIN: operation_pb2.ACCESS_ADMIN,
-}
-
-
-_RESOURCES = {
-    Resource.CLUSTER: operation_pb2.RESOURCE_CLUSTER,
-    Resource.AUTH: operation_pb2.RESOURCE_AUTH,
-    Resource.ALL_DATA: operation_pb2.RESOURCE_ALL_DATA,
-    Resource.PUSH_FEED: operation_pb2.RESOURCE_PUSH_FEED,
-    Resource.CHANGE_FEED: operation_pb2.RESOURCE_CHANGE_FEED,
-}
-
-
-_ACCESS_OF = {number: access for access, number in _ACCESSES.items()}
-
-
-_RESOURCE_OF = {number: resource for resource, number in _RESOURCES.items()}
 
 
 @checked
@@ -106,7 +61,7 @@ class Grant:
 
     @classmethod
     def of(cls, message: auth_pb2.Grant) -> Grant:
-        access = _ACCESS_OF[message.access]
+        access = Access.of(message.access)
         match message.WhichOneof("scope"):
             case "keys":
                 keys = message.keys
@@ -116,15 +71,15 @@ class Grant:
             case "users":
                 return cls(access, Users(message.users))
             case _:
-                return cls(access, _RESOURCE_OF[message.resource])
+                return cls(access, Resource.of(message.resource))
 
     def to_message(self) -> auth_pb2.Grant:
-        message = auth_pb2.Grant(access=_ACCESSES[self.access])
+        message = auth_pb2.Grant(access=ACCESS_NUMBERS[self.access])
         match self.scope:
             case KeyRange():
                 message.keys.CopyFrom(self.scope.to_message())
             case Users():
                 message.users = self.scope.prefix
             case Resource():
-                message.resource = _RESOURCES[self.scope]
+                message.resource = RESOURCE_NUMBERS[self.scope]
         return message

@@ -17,6 +17,7 @@ NAMES = {
         "Role",
         "UpdateMemberResult",
     ),
+    "grant_kinds": ("Access", "Resource"),
     "kv.results": (
         "BatchWriteResult",
         "CompareAndSetResult",

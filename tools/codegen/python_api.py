@@ -31,7 +31,7 @@ SECTIONS = {
     "Messaging": ("messaging",),
     "Media": ("media",),
     "User data": ("users",),
-    "Authentication and RBAC": ("auth", "grants"),
+    "Authentication and RBAC": ("auth", "grants", "grant_kinds"),
     "Cluster administration": (
         "cluster",
         "status",

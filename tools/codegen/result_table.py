@@ -91,6 +91,28 @@ MODULES: dict[str, list[Entry]] = {
         Result("OwnerSize"),
         Result("LargestOwners", "ListLargestOwnersResponse", omit="progress done"),
     ],
+    "grant_kinds": [
+        Enum(
+            "Access",
+            omit="NODE",
+            unknown=None,
+            doc="An access level. Each level includes the lower ones.",
+            docs={
+                "ADMIN": "Permission to export and erase users, operate the cluster or change permissions."
+            },
+        ),
+        Enum(
+            "Resource",
+            omit="NODE STREAM",
+            unknown=None,
+            doc="A cluster-wide resource on which access can be granted.",
+            docs={
+                "ALL_DATA": "All stored data. Backups require read access to it.",
+                "PUSH_FEED": "The feed of offline devices and their push tokens. "
+                "A push worker requires write access to it.",
+            },
+        ),
+    ],
     "kv.results": [
         Result("DeleteResult", optional="previous"),
         Result("DeleteRangeResult"),
