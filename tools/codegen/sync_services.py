@@ -5,7 +5,7 @@ Their members must be spelled out for type checkers and editors.
 | A public member of the asyncio class | In the blocking class |
 |---|---|
 | A property or a slot | A property |
-| A member that returns `X`, if `SyncX` exists | The same signature, with the result `SyncX` |
+| A member that returns `X`, if `SyncX` exists | The same signature and summary, with the result `SyncX` |
 | Any other coroutine | `blocking` |
 | A method that returns an asynchronous iterator | `blocking_iteration` |
 | Any other method, whose result has `pages` | `blocking_stream` |
@@ -197,11 +197,14 @@ def _wrapping(owner: str, function: _Function, returned: str) -> str:
     )
     if isinstance(function, ast.AsyncFunctionDef):
         result = f"self._thread.run(lambda: {result})"
+    doc, _, details = (ast.get_docstring(function, clean=False) or "").partition("\n\n")
+    if details:  # Their examples are for asyncio.
+        doc += f"\n\n        See `{owner}.{function.name}`."
     return (
         "\n"
         + "".join(f"    @{each}\n" for each in decorators)
         + f"    def {function.name}({ast.unparse(function.args)}) -> Sync{returned}:\n"
-        + f'        """As `{owner}.{function.name}`, blocking."""\n'
+        + f'        """{doc}"""\n'
         + _LOCAL_IMPORT.format(module=_HOMES[returned], name=returned)
         + f"        return Sync{returned}({result}, self._thread)\n\n"
     )

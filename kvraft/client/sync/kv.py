@@ -40,7 +40,8 @@ class SyncKv(Blocking[Kv]):
         previous: bool = False,
         exclude: Sequence[EventKind] = (),
     ) -> SyncWatch:
-        """As `Kv.watch`, blocking."""
+        """Watches a key or range from `start_revision` inclusive (0: from now). With `previous`, events
+        include the previous key-value pair. See `Watch` for failover."""
         from kvraft.client.sync.watch import SyncWatch
 
         return SyncWatch(

@@ -45,5 +45,7 @@ class SyncLeases(Blocking[Leases]):
     list = blocking(Leases.list)
 
     def hold(self, ttl_s: float = 10.0) -> SyncHeldLease:
-        """As `Leases.hold`, blocking."""
+        """Returns a context manager that grants a lease and renews it in the background.
+
+        See `Leases.hold`."""
         return SyncHeldLease(self._service.hold(ttl_s), self._thread)

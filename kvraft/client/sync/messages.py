@@ -41,7 +41,9 @@ class SyncMessages(Blocking[Messages]):
         fail_on_disconnect: bool = False,
         reaction_events: bool = False,
     ) -> SyncReceiver:
-        """As `Messages.receive`, blocking."""
+        """Returns an iterator over a device's messages, in queue order.
+
+        See `Messages.receive`."""
         from kvraft.client.sync.receiver import SyncReceiver
 
         return SyncReceiver(
@@ -68,7 +70,9 @@ class SyncMessages(Blocking[Messages]):
         max_messages: int = 1,
         until_empty: bool = False,
     ) -> SyncWorker:
-        """As `Messages.work`, blocking."""
+        """Returns an iterator over the jobs that one of several workers leases from a queue.
+
+        See `Messages.work`."""
         from kvraft.client.sync.worker import SyncWorker
 
         return SyncWorker(

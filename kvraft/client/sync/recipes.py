@@ -73,7 +73,8 @@ class SyncElection(Blocking[Election]):
         return self._service.name
 
     def campaign(self, value: bytes, *, ttl_s: float = 10.0) -> SyncLeadership:
-        """As `Election.campaign`, blocking."""
+        """Waits until this candidate is elected, in FIFO order, and publishes `value` to observers. Raises
+        KvraftError, or LeaseLost if the candidate's lease is lost while waiting."""
         return SyncLeadership(
             self._thread.run(lambda: self._service.campaign(value, ttl_s=ttl_s)), self._thread
         )

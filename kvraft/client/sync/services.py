@@ -34,112 +34,112 @@ class SyncServices(Blocking[Client]):
 
     @lazily
     def kv(self) -> SyncKv:
-        """As `Client.kv`, blocking."""
+        """Keys and values."""
         from kvraft.client.sync.kv import SyncKv
 
         return SyncKv(self._service.kv, self._thread)
 
     @lazily
     def lease(self) -> SyncLeases:
-        """As `Client.lease`, blocking."""
+        """Leases."""
         from kvraft.client.sync.lease import SyncLeases
 
         return SyncLeases(self._service.lease, self._thread)
 
     @lazily
     def contacts(self) -> SyncContacts:
-        """As `Client.contacts`, blocking."""
+        """Contacts and blocked users."""
         from kvraft.client.sync.contacts import SyncContacts
 
         return SyncContacts(self._service.contacts, self._thread)
 
     @lazily
     def groups(self) -> SyncGroups:
-        """As `Client.groups`, blocking."""
+        """Groups and their members."""
         from kvraft.client.sync.groups import SyncGroups
 
         return SyncGroups(self._service.groups, self._thread)
 
     @lazily
     def sessions(self) -> SyncSessions:
-        """As `Client.sessions`, blocking."""
+        """Devices, sessions and presence."""
         from kvraft.client.sync.sessions import SyncSessions
 
         return SyncSessions(self._service.sessions, self._thread)
 
     @lazily
     def prekeys(self) -> SyncPrekeys:
-        """As `Client.prekeys`, blocking."""
+        """Keys for end-to-end encryption."""
         from kvraft.client.sync.prekeys import SyncPrekeys
 
         return SyncPrekeys(self._service.prekeys, self._thread)
 
     @lazily
     def messages(self) -> SyncMessages:
-        """As `Client.messages`, blocking."""
+        """Messages and queues."""
         from kvraft.client.sync.messages import SyncMessages
 
         return SyncMessages(self._service.messages, self._thread)
 
     @lazily
     def history(self) -> SyncHistory:
-        """As `Client.history`, blocking."""
+        """Conversation history, read markers and unread counts."""
         from kvraft.client.sync.history import SyncHistory
 
         return SyncHistory(self._service.history, self._thread)
 
     @lazily
     def media(self) -> SyncMediaFiles:
-        """As `Client.media`, blocking."""
+        """The files of voice, video and image messages."""
         from kvraft.client.sync.media import SyncMediaFiles
 
         return SyncMediaFiles(self._service.media, self._thread)
 
     @lazily
     def push(self) -> SyncPush:
-        """As `Client.push`, blocking."""
+        """Push tokens and the push feed."""
         from kvraft.client.sync.push import SyncPush
 
         return SyncPush(self._service.push, self._thread)
 
     @lazily
     def changes(self) -> SyncChanges:
-        """As `Client.changes`, blocking."""
+        """The change feed."""
         from kvraft.client.sync.changes import SyncChanges
 
         return SyncChanges(self._service.changes, self._thread)
 
     @lazily
     def settings(self) -> SyncSettings:
-        """As `Client.settings`, blocking."""
+        """Per-user settings."""
         from kvraft.client.sync.settings import SyncSettings
 
         return SyncSettings(self._service.settings, self._thread)
 
     @lazily
     def auth(self) -> SyncAuth:
-        """As `Client.auth`, blocking."""
+        """Authentication and RBAC."""
         from kvraft.client.sync.auth import SyncAuth
 
         return SyncAuth(self._service.auth, self._thread)
 
     @lazily
     def admin(self) -> SyncAdmin:
-        """As `Client.admin`, blocking."""
+        """User export and erasure, consistency checks and the audit log."""
         from kvraft.client.sync.admin import SyncAdmin
 
         return SyncAdmin(self._service.admin, self._thread)
 
     @lazily
     def cluster(self) -> SyncCluster:
-        """As `Client.cluster`, blocking."""
+        """Cluster status, membership and maintenance."""
         from kvraft.client.sync.cluster import SyncCluster
 
         return SyncCluster(self._service.cluster, self._thread)
 
     @lazily
     def cells(self) -> SyncCells:
-        """As `Client.cells`, blocking."""
+        """The cells of a sharded cluster, and shard moves."""
         from kvraft.client.sync.cells import SyncCells
 
         return SyncCells(self._service.cells, self._thread)
@@ -150,19 +150,20 @@ class SyncServices(Blocking[Client]):
         return self._service.endpoints
 
     def lock(self, name: str, *, ttl_s: float = 10.0, wait_s: float | None = None) -> SyncLock:
-        """As `Client.lock`, blocking."""
+        """Returns a distributed lock that expires if it is not renewed for `ttl_s`. `wait_s` limits the wait
+        for other holders, and 0 takes only a free lock. Raises ValueError."""
         from kvraft.client.sync.recipes import SyncLock
 
         return SyncLock(self._service.lock(name, ttl_s=ttl_s, wait_s=wait_s), self._thread)
 
     def election(self, name: str) -> SyncElection:
-        """As `Client.election`, blocking."""
+        """Returns the leader election with this name. Raises ValueError."""
         from kvraft.client.sync.recipes import SyncElection
 
         return SyncElection(self._service.election(name), self._thread)
 
     def barrier(self, name: str) -> SyncBarrier:
-        """As `Client.barrier`, blocking."""
+        """Returns the distributed barrier with this name. Raises ValueError."""
         from kvraft.client.sync.recipes import SyncBarrier
 
         return SyncBarrier(self._service.barrier(name), self._thread)

@@ -49,7 +49,8 @@ class SyncSessions(Blocking[Sessions]):
     def watch(
         self, *, user_ids: Sequence[str] = (), lease_id: int = 0, from_revision: int = 0
     ) -> SyncSessionWatch:
-        """As `Sessions.watch`, blocking."""
+        """Watches the sessions of either 1 to 1,000 users or a lease, starting at `from_revision` (default:
+        now). Raises ValueError unless exactly one of `user_ids` and `lease_id` is set."""
         from kvraft.client.sync.session_watch import SyncSessionWatch
 
         return SyncSessionWatch(
@@ -60,11 +61,13 @@ class SyncSessions(Blocking[Sessions]):
     presence = blocking(Sessions.presence)
 
     def watch_presence(self, viewer_id: str, user_ids: Sequence[str]) -> SyncPresenceWatch:
-        """As `Sessions.watch_presence`, blocking."""
+        """Watches the presence of 1 to 500 users, as visible to the viewer."""
         from kvraft.client.sync.session_watch import SyncPresenceWatch
 
         return SyncPresenceWatch(self._service.watch_presence(viewer_id, user_ids), self._thread)
 
     def gateway(self, address: str, ttl_s: float = 10.0, *, outlast_cell0: bool = False) -> SyncGateway:
-        """As `Sessions.gateway`, blocking."""
+        """Returns a context manager that holds sessions until the block exits or the process dies.
+
+        See `Sessions.gateway`."""
         return SyncGateway(self._service.gateway(address, ttl_s, outlast_cell0=outlast_cell0), self._thread)

@@ -50,7 +50,7 @@ class Found:
 def methods(kind: type[Client] | type[SyncClient]) -> list[Found]:
     client = Client("h:1")
     owners: dict[str, type] = {"": Client}
-    for name, member in vars(kind).items():
+    for name, member in inspect.getmembers_static(kind):
         if isinstance(member, lazily):
             owners[name] = type(getattr(client, name))
     found = [

@@ -54,7 +54,10 @@ def test_sync_client_has_every_method_with_signature_and_docstring() -> None:
             assert names == {name for name in dir(blocking_service) if not name.startswith("_")}
             for name in names:
                 ours, theirs = getattr(blocking_service, name), getattr(service, name)
-                assert inspect.signature(ours) == inspect.signature(theirs)
+                expected = inspect.signature(theirs)
+                if name == "watch":
+                    expected = expected.replace(return_annotation="SyncWatch")
+                assert inspect.signature(ours) == expected
                 assert ours.__doc__ == theirs.__doc__
 
 

@@ -3,7 +3,12 @@
 from __future__ import annotations
 
 import importlib
+import inspect
 import pkgutil
+import re
+from collections.abc import Iterator
+from types import ModuleType
+from typing import Any
 
 import pytest
 from google.protobuf.descriptor import MethodDescriptor
@@ -12,6 +17,7 @@ from google.protobuf.descriptor_pb2 import MethodOptions
 import kvraft.client
 from kvraft.api.operations import carried, contract, operations
 from kvraft.client.wire.method import Method
+from kvraft.client.wire.method import rpc as method_of
 from kvraft.v1 import operation_pb2, pipeline_pb2, user_data_pb2
 
 MODULES = [
@@ -42,12 +48,16 @@ RPCS: dict[str, MethodDescriptor] = {
     for service in file.services_by_name.values()
     for rpc in service.methods
 }
-METHODS = {
-    method.path: method
-    for module in MODULES
-    for method in vars(module).values()
-    if isinstance(method, Method)
-}
+
+
+def _methods(module: ModuleType) -> Iterator[Method[Any]]:
+    """Yields the RPCs that a module looks up with `rpc`, and then those that it keeps in constants."""
+    for proto, response in re.findall(r"\brpc\((\w+_pb2)\.(\w+)\)", inspect.getsource(module)):
+        yield method_of(getattr(importlib.import_module(f"kvraft.v1.{proto}"), response))
+    yield from (each for each in vars(module).values() if isinstance(each, Method))
+
+
+METHODS = {method.path: method for module in MODULES for method in _methods(module)}
 
 
 def _level(rpc: MethodDescriptor) -> int:
