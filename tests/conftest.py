@@ -23,6 +23,7 @@ import pytest
 import structlog
 from hypothesis import HealthCheck, settings
 
+import tests.support.late_accepts
 import tests.support.tar_filter  # noqa: F401
 from kvraft import compiled
 from tests.support import environment, launcher, requirements, runtimes, saved_reports, slowest, suites

@@ -1,6 +1,7 @@
 """The tests' proxies leave no connection open, whenever they end."""
 
 import asyncio
+import gc
 import socket
 from contextlib import aclosing, suppress
 
@@ -8,6 +9,8 @@ import pytest
 import uvloop
 
 from kvraft.local.ports import free_ports
+from kvraft.transport.limits import Limits
+from kvraft.transport.server import Server
 from tests.docs.network import Network
 from tests.support.listener import Listener
 
@@ -48,3 +51,23 @@ def test_a_handler_may_close_its_connection(run):
                 assert client.recv(5) == b"hello"
 
     run(story())
+
+
+@pytest.mark.parametrize("iterations", range(5))
+def test_a_connection_that_arrives_while_a_server_stops_is_closed(iterations):
+    async def story():
+        server = Server(Limits(message_bytes_max=1000))
+        port = server.add_insecure_port("127.0.0.1:0")
+        await server.start()
+        client.connect(("127.0.0.1", port))
+        for _ in range(iterations):
+            await asyncio.sleep(0)
+        await server.stop(None)
+
+    with socket.socket() as client:
+        asyncio.run(story())
+        client.settimeout(5)
+        with suppress(ConnectionResetError):
+            while client.recv(1000):
+                pass
+    gc.collect()  # a leak's warning fails this test

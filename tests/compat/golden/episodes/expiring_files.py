@@ -37,6 +37,7 @@ async def check(m: Messenger, casts: Sequence[Cast]) -> None:
     for c in casts:
         assert await _files(c) == {*KEPT, *EXPIRING}
     await m.start(m.time_s() + 33 * DAY_S)
+    await m.settle()  # until then, the cells may not have reconnected
 
     async def have_expired() -> bool:
         return all([await _files(c) == set(KEPT) for c in casts])
