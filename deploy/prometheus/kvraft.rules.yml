@@ -76,7 +76,7 @@ groups:
           runbook: docs/operating/monitoring.md#kvraftnodebehind
 
       # For `no-space`, [free disk space](disk-space.md#freeing-space). For `diverged`,
-      # [reseed the node](damaged-state.md).
+      # [reseed the node](recovery.md#diverged-state).
       - alert: KvraftAlarm
         expr: max by (job, kind, member) (kvraft_alarm{kind=~"diverged|no-space"}) == 1
         labels: {severity: critical}
@@ -224,7 +224,7 @@ groups:
           summary: "{{ $labels.job }}: {{ $value | humanize }} devices are attached; the limit is 100k."
           runbook: docs/operating/monitoring.md#kvraftdevicesnearlimit
 
-      # No [scan for damage](damaged-state.md) has completed for 3 intervals. Run `kvctl scrub`, which names the cause.
+      # No [scan for damage](recovery.md#detection) has completed for 3 intervals. Run `kvctl scrub`, which names the cause.
       - alert: KvraftScanOld
         expr: kvraft_state_scan_age_seconds > 3 * (kvraft_state_scan_interval_seconds > 0)
         for: 10m

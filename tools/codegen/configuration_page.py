@@ -54,7 +54,7 @@ others need a restart.
 _SETTINGS_HEAD = "| Key and flag | Default | Description | Values |\n|---|---|---|---|"
 _GUIDES = {
     "Cluster": "operating/membership.md",
-    "Network": "operating/connections.md",
+    "Network": "operating/overload.md",
     "Security": "operating/tls.md",
     "Storage": "operating/disk-space.md",
     "Watch history": "guides/watch.md",

@@ -29,7 +29,7 @@ An advisory alarm fails `kvctl status --check`, but does not stop a rolling rest
 _GUIDES = {
     "NO_SPACE": "disk-space.md#thresholds",
     "SPACE_LOW": "disk-space.md#thresholds",
-    "DIVERGED": "damaged-state.md",
+    "DIVERGED": "recovery.md#diverged-state",
     "PEER_REFUSED": "troubleshooting.md#nodes",
     "CLOCK_SKEW": "clocks.md",
     "MEMBER_DOWN": "membership.md#replace-a-member",

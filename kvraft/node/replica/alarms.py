@@ -270,7 +270,7 @@ def _fenced(replica: Replica, node_id: NodeId, problem: str) -> cluster_pb2.Alar
         f"stop it, move its data directory aside, run `kvctl member reseed {node_id}`, and start it again"
     )
     if all(voter == node_id for voter in replica.raft.configuration.voters):
-        remedy = "there is no other voter, so restore a backup; see docs/operating/damaged-state.md"
+        remedy = "there is no other voter, so restore a backup; see docs/operating/recovery.md#diverged-state"
     elif replica.leader_id is None:
         remedy = (
             f"its log may be the only current one, so first start the other voters; with a leader, {remedy}"
@@ -298,7 +298,7 @@ def _mismatch(replica: Replica) -> cluster_pb2.Alarm:
     return _diverged(
         replica.node_id,
         f"the rows of node {replica.node_id} do not match their digest, and some may be missing; "
-        f"{consequence}; see docs/operating/damaged-state.md#digest-mismatch",
+        f"{consequence}; see docs/operating/recovery.md#digest-mismatch",
     )
 
 

@@ -21,9 +21,8 @@ CHANGING = _OPERATING / "changing-a-deployment.md"
 UPGRADES = _OPERATING / "upgrades.md"
 RECOVERY = _OPERATING / "recovery.md"
 RESTORING = _OPERATING / "restoring.md"
-DAMAGE = _OPERATING / "damaged-state.md"
 BACKUPS = _OPERATING / "backups.md"
-PAGES = (DEPLOYING, CHANGING, UPGRADES, RECOVERY, RESTORING, DAMAGE, _OPERATING / "after-a-restore.md")
+PAGES = (DEPLOYING, CHANGING, UPGRADES, RECOVERY, RESTORING)
 """Those that the drill follows whole."""
 PROGRAMS = (
     *(

@@ -6,7 +6,7 @@ from tests.deploy.lab.commands import eventually
 from tests.deploy.machines import file_server
 from tests.deploy.machines.deployment import GATEWAY, NODES, PAUSE_MAX_S, Deployment
 from tests.deploy.machines.machine import PATIENCE_S, boot
-from tests.deploy.machines.manual import DAMAGE, RECOVERY, RESTORING
+from tests.deploy.machines.manual import RECOVERY, RESTORING
 from tests.deploy.machines.restoring import A_TIME, archived_moment
 
 A_BACKUP = "/mnt/backups/chat-20261220T031500Z.kvraft"
@@ -55,7 +55,7 @@ def test_a_failed_node_is_started_and_reseeded(deployment: Deployment) -> None:
             boot(machine)
             operator.read(RECOVERY, "Moving data aside").through("systemctl stop")
             reseed(deployment)
-        operator.quote(DAMAGE, "Detection", "kvctl scrub")
+        operator.quote(RECOVERY, "Detection", "kvctl scrub")
         load.stop()
         deployment.verify(load)
 
