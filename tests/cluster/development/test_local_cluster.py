@@ -11,8 +11,6 @@ import pytest
 from kvraft.client import Role, SyncClient
 from kvraft.testing import LocalCluster, LocalClusterError
 
-README = Path(__file__).parents[3] / "README.md"
-
 
 def test_local_cluster_restarts_nodes_and_removes_its_files(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
