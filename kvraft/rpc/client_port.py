@@ -11,9 +11,9 @@ from grpc_health.v1.health import aio as health_aio
 
 from kvraft.media.settings import MediaSettings
 from kvraft.node.serving import Serving
+from kvraft.rpc.admission import sending
 from kvraft.rpc.admission.auditing import Auditor
 from kvraft.rpc.admission.gate import Gate
-from kvraft.rpc.admission.sending import READER_TIMEOUT_S
 from kvraft.rpc.auth.auth_service import AuthServicer
 from kvraft.rpc.auth.authentication import Authority
 from kvraft.rpc.batching.pipeline_service import PipelineServicer
@@ -60,12 +60,10 @@ class ClientPort:
         media: MediaSettings | None = None,
         require_auth: bool = False,
         expects_auth: bool = False,
-        reader_timeout_s: float = READER_TIMEOUT_S,
     ) -> None:
         """Registers the services on a server that has not started. `backups_until` maps the time of an
-        erasure to the time when scheduled backups no longer contain the user. `reader_timeout_s` limits the
-        wait for a client that does not read. Raises MissingRowError or NotServedError if an RPC has no
-        operation or no handler."""
+        erasure to the time when scheduled backups no longer contain the user. Raises MissingRowError or
+        NotServedError if an RPC has no operation or no handler."""
         self.authority = Authority(node, is_required=require_auth, expects_auth=expects_auth)
         self.gate = Gate(
             server,
@@ -77,16 +75,17 @@ class ClientPort:
         )
         """Admission control for all calls of this port."""
         self.gate.calls.state = lambda: node.state
-        self._router = router = Router(node, headers, reader_timeout_s=reader_timeout_s)
-        self._link_cells(node, reader_timeout_s)
+        self._router = router = Router(node, headers)
+        node.cells.on_tunnel = partial(tunneled.serve, self.gate)
+        self.gate.relay = partial(relay.serve, node)
         writes, write_quota = Writes(node, headers), self.authority.write_quota
-        self.media = MediaServicer(node, headers, media or MediaSettings(), reader_timeout_s=reader_timeout_s)
+        self.media = MediaServicer(node, headers, media or MediaSettings())
         servicers: dict[str, object] = {
-            "KvService": KvServicer(node, headers, router, reader_timeout_s=reader_timeout_s),
+            "KvService": KvServicer(node, headers, router, reader_timeout_s=sending.READER_TIMEOUT_S),
             "ClientService": ClientServicer(node, headers),
-            "PipelineService": PipelineServicer(node, headers, self.gate, reader_timeout_s=reader_timeout_s),
-            "LeaseService": LeaseServicer(node, headers, reader_timeout_s=reader_timeout_s),
-            "SessionService": SessionServicer(node, headers, router, reader_timeout_s=reader_timeout_s),
+            "PipelineService": PipelineServicer(node, headers, self.gate),
+            "LeaseService": LeaseServicer(node, headers, reader_timeout_s=sending.READER_TIMEOUT_S),
+            "SessionService": SessionServicer(node, headers, router),
             "PrekeyService": PrekeyServicer(node, headers),
             "ContactService": ContactServicer(node, headers, writes),
             "GroupService": GroupServicer(node, headers),
@@ -97,19 +96,12 @@ class ClientPort:
             "ChangeService": ChangeServicer(node, headers),
             "MediaService": self.media,
             "AuthService": AuthServicer(node, headers, self.authority),
-            "AdminService": AdminServicer(
-                node, headers, write_quota, backups_until=backups_until, reader_timeout_s=reader_timeout_s
-            ),
+            "AdminService": AdminServicer(node, headers, write_quota, backups_until=backups_until),
             "CellService": CellServicer(node, headers),
             "ClusterService": cluster,
         }
         self._add_devices(node, headers, servicers)
         self._add(server, servicers, writes, UnaryBatches(node, headers, self.gate.calls, self.authority))
-
-    def _link_cells(self, node: Serving, reader_timeout_s: float) -> None:
-        """Serves the calls that other cells pass on, and passes on those that belong to them."""
-        node.cells.on_tunnel = partial(tunneled.serve, self.gate)
-        self.gate.relay = partial(relay.serve, node, reader_timeout_s)
 
     def _add_devices(self, node: Serving, headers: ResponseHeaders, servicers: dict[str, object]) -> None:
         """Devices call the other services through the host, so it is created after them."""

@@ -31,7 +31,6 @@ async def _lookup(chat: Chat, user_id: str, message_id: str, group_id: str = "te
         ResponseHeaders(serving, cluster_id=1),
         WriteQuota(serving),
         backups_until=lambda _: None,
-        reader_timeout_s=1,
     )
     request = admin_pb2.LookupMessageRequest(
         user_id=user_id, sender_id=ANN, message_id=message_id, group_id=group_id

@@ -17,9 +17,9 @@ READER_TIMEOUT_S = 30.0
 """How long a response waits for a client that does not read. A stream may pin a read snapshot meanwhile."""
 
 
-async def send(context: Context, message: Message | bytes, reader_timeout_s: float) -> None:
+async def send(context: Context, message: Message | bytes, timeout_s: float | None = None) -> None:
     """Redacts, charges and sends a response. An encoded one must need no redaction. Raises RequestError:
-    SLOW_READER after `reader_timeout_s`, OVERLOADED if the connection has too many unread bytes, or
+    SLOW_READER as `write` does, OVERLOADED if the connection has too many unread bytes, or
     RIGHTS_CHANGED if the credentials have lapsed. Raises CancelledError if the call has ended."""
     call = CALL.get()
     # The reasons why attachments were closed disclose no data, so they are still sent.
@@ -30,7 +30,7 @@ async def send(context: Context, message: Message | bytes, reader_timeout_s: flo
     encoded = message if isinstance(message, bytes) else message.SerializeToString()
     if not call.hold(len(encoded)):
         raise errors.overloaded(call.refusal())
-    await send_held(context, encoded, reader_timeout_s)
+    await send_held(context, encoded, timeout_s)
 
 
 def try_send(context: Context, encoded: bytes) -> bool:
@@ -47,20 +47,22 @@ def _only_closes(message: Message | bytes) -> bool:
     )
 
 
-async def send_held(context: Context, encoded: bytes, reader_timeout_s: float) -> None:
+async def send_held(context: Context, encoded: bytes, timeout_s: float | None = None) -> None:
     """Sends a response that `Call.hold` has charged, and then releases its bytes."""
-    await write(context, encoded, reader_timeout_s)
+    await write(context, encoded, timeout_s)
     CALL.get().release(len(encoded))
 
 
-async def write(context: Context, encoded: bytes, reader_timeout_s: float) -> None:
-    """Sends a response without charging it. Raises RequestError (SLOW_READER) or CancelledError."""
+async def write(context: Context, encoded: bytes, timeout_s: float | None = None) -> None:
+    """Sends a response without charging it. Raises CancelledError, or RequestError (SLOW_READER) after
+    `timeout_s`, by default `READER_TIMEOUT_S`."""
+    timeout_s = timeout_s or READER_TIMEOUT_S
     try:
-        async with asyncio.timeout(reader_timeout_s):
+        async with asyncio.timeout(timeout_s):
             await context.write(encoded)
     except TimeoutError:
         # gRPC keeps the response until the call ends, so its bytes stay charged.
-        raise errors.slow_reader(reader_timeout_s) from None
+        raise errors.slow_reader(timeout_s) from None
     except grpc.aio.InternalError:
         # The call broke before gRPC could cancel this handler.
         raise asyncio.CancelledError from None

@@ -36,9 +36,7 @@ class _Carried(EmbeddedCall):
         self.sent: asyncio.Future[None] = asyncio.get_running_loop().create_future()
 
 
-async def serve(
-    gate: Gate, request: pipeline_pb2.BatchCallRequest, context: Context, reader_timeout_s: float
-) -> None:
+async def serve(gate: Gate, request: pipeline_pb2.BatchCallRequest, context: Context) -> None:
     """Runs all calls concurrently, and streams their results as they finish. Raises RequestError."""
     check_not_empty("calls", request.calls)
     batch, count = CALL.get(), len(request.calls)
@@ -72,7 +70,7 @@ async def serve(
             has_ready.clear()
             await has_ready.wait()
         response, sent_futures = _take(ready)
-        await write(context, response, reader_timeout_s)
+        await write(context, response)
         batch.in_flight -= len(sent_futures)
         for sent in sent_futures:
             sent.set_result(None)

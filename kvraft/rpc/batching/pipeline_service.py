@@ -64,16 +64,13 @@ class _Writes:
 class PipelineServicer:
     """Serves the pipelines of one node."""
 
-    def __init__(
-        self, node: Serving, headers: ResponseHeaders, gate: Gate, *, reader_timeout_s: float
-    ) -> None:
+    def __init__(self, node: Serving, headers: ResponseHeaders, gate: Gate) -> None:
         self._node = node
         self._headers = headers
         self._gate = gate
-        self._reader_timeout_s = reader_timeout_s
 
     async def BatchCall(self, request: pipeline_pb2.BatchCallRequest, context: Context) -> None:
-        await batch_call.serve(self._gate, request, context, self._reader_timeout_s)
+        await batch_call.serve(self._gate, request, context)
 
     async def Pipeline(self, requests: AsyncIterator[bytes], context: Context) -> None:
         """Sends the responses that the stream's batches produce. If the credentials lapse, the stream ends
@@ -83,7 +80,7 @@ class PipelineServicer:
         reader.add_done_callback(lambda _: outbox.close())
         try:
             async for answer, is_final in outbox:
-                await send_held(context, answer, self._reader_timeout_s)
+                await send_held(context, answer)
                 outbox.sent(answer)
                 if not is_final:
                     continue

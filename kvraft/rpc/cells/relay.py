@@ -20,7 +20,7 @@ from kvraft.rpc.core.context import Context
 from kvraft.wire.status import from_status
 
 
-async def serve(node: Serving, reader_timeout_s: float, path: str, request: bytes, context: Context) -> None:
+async def serve(node: Serving, path: str, request: bytes, context: Context) -> None:
     """Passes on one request and its responses, unchanged. Raises RequestError."""
     address, _, name = path.removeprefix(relay.PREFIX).partition("/")
     if not credentials_of(context).is_local:
@@ -41,7 +41,7 @@ async def serve(node: Serving, reader_timeout_s: float, path: str, request: byte
             if frame.HasField("response"):
                 if not call.hold(len(frame.response)):
                     raise errors.overloaded(call.refusal())
-                await send_held(context, frame.response, reader_timeout_s)
+                await send_held(context, frame.response)
             if frame.status:
                 raise from_status(frame.status)
             if frame.HasField("status"):

@@ -36,10 +36,9 @@ _UNARY_WRITES = (contact_pb2.UploadContactsRequest, message_pb2.LeaseMessagesReq
 class Router:
     """Routes the calls of one node."""
 
-    def __init__(self, node: Serving, headers: ResponseHeaders, *, reader_timeout_s: float) -> None:
+    def __init__(self, node: Serving, headers: ResponseHeaders) -> None:
         self.node = node
         self.proxy = Proxy(node, headers)
-        self.reader_timeout_s = reader_timeout_s
 
     def wrap(self, method: MethodDescriptor, behavior: Behavior) -> Behavior:
         """Returns the handler of an RPC, following its route. Raises NotRoutedError."""
@@ -198,7 +197,7 @@ class Forwarding:
                 is_wanted.set()
             elif self._method.server_streaming:
                 self.has_begun = True
-                await send(self._context, response, self._router.reader_timeout_s)
+                await send(self._context, response)
             else:
                 only = response
         return only

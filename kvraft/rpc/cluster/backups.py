@@ -23,13 +23,11 @@ from kvraft.v1 import backup_pb2
 from kvraft.version import __version__
 
 
-async def send_backup(
-    node: Serving, identity: Identity, context: Context, reader_timeout_s: float, partial_id: int = 0
-) -> None:
+async def send_backup(node: Serving, identity: Identity, context: Context, partial_id: int = 0) -> None:
     """Serves Backup. Raises RequestError, StorageError."""
     async with aclosing(parts_of(node, identity, partial_id)) as parts:
         async for part in parts:
-            await send(context, part, reader_timeout_s)
+            await send(context, part)
 
 
 async def parts_of(

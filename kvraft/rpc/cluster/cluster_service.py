@@ -23,7 +23,7 @@ from kvraft.node.serving import Serving
 from kvraft.raft.configuration import NodeId
 from kvraft.raft.types import Index
 from kvraft.rpc.admission.calls import CALL
-from kvraft.rpc.admission.sending import READER_TIMEOUT_S, send
+from kvraft.rpc.admission.sending import send
 from kvraft.rpc.auth import open_nodes
 from kvraft.rpc.cells import upgrades
 from kvraft.rpc.cells.proxy import Proxy
@@ -62,7 +62,6 @@ class ClusterServicer:
         open_proxies: open_nodes.OpenProxies | None = None,
         transport: str = "",
         is_compiled: bool = False,
-        reader_timeout_s: float = READER_TIMEOUT_S,
     ) -> None:
         self._node = node
         self._headers = headers
@@ -73,7 +72,6 @@ class ClusterServicer:
         self._transport = transport
         self._is_compiled = is_compiled
         self._address_book = address_book
-        self._reader_timeout_s = reader_timeout_s
         self._started_s = time.monotonic()
 
     async def Status(
@@ -116,7 +114,7 @@ class ClusterServicer:
         )
 
     async def Backup(self, request: backup_pb2.BackupRequest, context: Context) -> None:
-        await send_backup(self._node, self._log.identity, context, self._reader_timeout_s, request.partial_id)
+        await send_backup(self._node, self._log.identity, context, request.partial_id)
 
     async def ListLargestOwners(
         self, request: cluster_pb2.ListLargestOwnersRequest, context: Context
@@ -127,7 +125,7 @@ class ClusterServicer:
         async with contextlib.aclosing(scan) as responses:
             async for response in responses:
                 response.header.CopyFrom(self._header())
-                await send(context, response, self._reader_timeout_s)
+                await send(context, response)
 
     async def ScanState(self, _request: cluster_pb2.ScanStateRequest, context: Context) -> None:
         scan, total_bytes = Scan(), sum(self._node.status().bytes_by_kind.values())
@@ -135,13 +133,13 @@ class ClusterServicer:
         try:
             response = cluster_pb2.ScanStateResponse(header=self._header())
             while not response.done:
-                await send(context, response, self._reader_timeout_s)
+                await send(context, response)
                 await asyncio.wait((running,), timeout=PROGRESS_S)
                 response.done, response.scanned_rows = running.done(), scan.rows
                 response.progress = min(1, scan.size_bytes / (total_bytes or math.inf))
             await running
             response.progress = 1
-            await send(context, response, self._reader_timeout_s)
+            await send(context, response)
         finally:
             running.cancel()
 

@@ -58,7 +58,7 @@ class Stream:
     async def _serve(self, node: _Serving) -> None:
         context = SimpleNamespace(peer=lambda: "library", write=self._responses.put)
         Calls(level=lambda: node.feature_level).enter(context)
-        servicer = PipelineServicer(node, ResponseHeaders(node, 1), None, reader_timeout_s=30)
+        servicer = PipelineServicer(node, ResponseHeaders(node, 1), None)
         await servicer.Pipeline(self._arrived(), context)
 
     async def _transmit(self, requests: AsyncIterator[PipelineRequest]) -> None:

@@ -87,7 +87,7 @@ def _handlers(node: Node) -> dict[str, Callable[[Message, None], Awaitable[Messa
         "ListUserGroupsRequest": groups.ListUserGroups,
         "ListGroupMembersRequest": groups.ListGroupMembers,
         "GetDeviceDirectoryRequest": PrekeyServicer(serving, headers).GetDeviceDirectory,
-        "GetMediaRequest": MediaServicer(serving, headers, MediaSettings(), reader_timeout_s=1).GetMedia,
+        "GetMediaRequest": MediaServicer(serving, headers, MediaSettings()).GetMedia,
     }
 
 

@@ -11,7 +11,6 @@ from kvraft.local.child_nodes import loopback_members
 from kvraft.media.settings import MediaSettings
 from kvraft.node.membership.initial_members import AddressBook
 from kvraft.raft.configuration import Configuration
-from kvraft.rpc.admission.sending import READER_TIMEOUT_S
 from kvraft.rpc.client_port import ClientPort
 from kvraft.rpc.cluster.cluster_service import ClusterServicer
 from kvraft.rpc.core.header import ResponseHeaders
@@ -32,19 +31,11 @@ def client_port(
     members: Mapping[int, MemberAddresses] = MEMBERS,
     log: LogStorage | None = None,
     media: MediaSettings | None = None,
-    reader_timeout_s: float = READER_TIMEOUT_S,
 ) -> ClientPort:
     """Adds everything that clients are served. `members`: what the node tells of the addresses of all."""
     address_book = AddressBook(IDENTITY.founders, members)
     headers = ResponseHeaders(node, CLUSTER_ID, address_book)
     cluster = ClusterServicer(node, headers, log or MemoryLog(IDENTITY), address_book=address_book)
-    port = ClientPort(
-        server,
-        node=node,
-        headers=headers,
-        cluster=cluster,
-        media=media,
-        reader_timeout_s=reader_timeout_s,
-    )
+    port = ClientPort(server, node=node, headers=headers, cluster=cluster, media=media)
     port.authority.is_current = True  # it has missed nothing
     return port

@@ -67,9 +67,9 @@ async def until(holds: Callable[[], object]) -> None:
 
 
 @asynccontextmanager
-async def serving(token: str = "", reader_timeout_s: float = 30.0) -> AsyncIterator[Served]:
+async def serving(token: str = "") -> AsyncIterator[Served]:
     server, node = grpc.aio.server(), FakeNode()
-    port = client_port(server, node, reader_timeout_s=reader_timeout_s)
+    port = client_port(server, node)
     address = f"127.0.0.1:{server.add_insecure_port('127.0.0.1:0')}"
     await server.start()
     backend = Backend(address, None, 20.0)
@@ -155,11 +155,12 @@ def test_batch_accepts_only_a_limited_number_of_unary_api_calls() -> None:
     asyncio.run(story())
 
 
-def test_unread_response_counts_while_grpc_buffers_it() -> None:
+def test_unread_response_counts_while_grpc_buffers_it(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("kvraft.rpc.admission.sending.READER_TIMEOUT_S", 0.01)
     request = pipeline_pb2.BatchCallRequest(calls=[{"method": "/kvraft.v1.KvService/Range"}])
 
     async def story() -> None:
-        async with serving(reader_timeout_s=0.01) as served:
+        async with serving() as served:
             await served.ask(kv_pb2.PutRequest(key=b"a", value=bytes(1 << 20)))
             with http2.Connection(served.address, window_bytes=0) as connection:
                 connection.open("/kvraft.v1.PipelineService/BatchCall", request.SerializeToString())

@@ -13,8 +13,8 @@ import pytest
 from google.rpc import error_details_pb2
 from grpc_status import rpc_status
 
+from kvraft.rpc.admission import sending
 from kvraft.rpc.admission.gate import Gate
-from kvraft.rpc.admission.sending import READER_TIMEOUT_S
 from kvraft.v1 import (
     admin_pb2_grpc,
     client_pb2_grpc,
@@ -118,23 +118,24 @@ def _own_interrupt_handler() -> Iterator[None]:
 @pytest.fixture
 def reader_timeout_s() -> float:
     """Only a test of the timeout may shorten it: it also fires if the process stalls during a write."""
-    return READER_TIMEOUT_S
+    return sending.READER_TIMEOUT_S
 
 
 @pytest.fixture(params=TRANSPORTS)
-def service(request: pytest.FixtureRequest, reader_timeout_s: float) -> Iterator[Service]:
+def service(
+    request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch, reader_timeout_s: float
+) -> Iterator[Service]:
+    monkeypatch.setattr(sending, "READER_TIMEOUT_S", reader_timeout_s)
     with asyncio.Runner() as runner:
         node = FakeNode()
-        server, channel, gate, address = runner.run(_serve(node, request.param, reader_timeout_s))
+        server, channel, gate, address = runner.run(_serve(node, request.param))
         yield Service(runner, node, channel, gate, address)
         runner.run(_stop(server, channel))
 
 
-async def _serve(
-    node: FakeNode, transport: str, reader_timeout_s: float
-) -> tuple[grpc.aio.Server, grpc.aio.Channel, Gate, str]:
+async def _serve(node: FakeNode, transport: str) -> tuple[grpc.aio.Server, grpc.aio.Channel, Gate, str]:
     server = new_server(transport)
-    gate = client_port(server, node, log=_Log(), reader_timeout_s=reader_timeout_s).gate
+    gate = client_port(server, node, log=_Log()).gate
     port = server.add_insecure_port(node_address())
     await server.start()
     address = reached_at(f"127.0.0.1:{port}")

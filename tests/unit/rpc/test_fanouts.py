@@ -254,8 +254,8 @@ def test_a_stalled_client_does_not_hold_up_another() -> None:
 def test_a_lease_ends_under_session_watches_and_presence_subscriptions() -> None:
     async def story(it: Clients) -> None:
         await it.devices()
-        sessions = SessionWatch(it.node, it.headers, reader_timeout_s=60, progress_interval_s=600)
-        presence = PresenceWatch(it.node, it.headers, None, reader_timeout_s=60)
+        sessions = SessionWatch(it.node, it.headers, progress_interval_s=600)
+        presence = PresenceWatch(it.node, it.headers, None)
         for number in range(RECEIVERS):
             it.start(sessions.serve(session_pb2.WatchSessionsRequest(user_ids=["user0"]), it))
             request = session_pb2.WatchPresenceRequest(viewer_id=f"user{number}", user_ids=["user0"])

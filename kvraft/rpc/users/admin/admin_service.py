@@ -61,12 +61,10 @@ class AdminServicer(UserService):
         write_quota: WriteQuota,
         *,
         backups_until: Callable[[datetime], datetime | None],
-        reader_timeout_s: float,
     ) -> None:
         super().__init__(node, headers)
         self._write_quota = write_quota
         self._backups_until = backups_until
-        self._reader_timeout_s = reader_timeout_s
 
     async def ExportUser(self, request: admin_pb2.ExportUserRequest, context: Context) -> None:
         write = admin_requests.export_command(request)
@@ -80,7 +78,7 @@ class AdminServicer(UserService):
                 view.verifies_pages = True
                 async for piece in self._export(view, request.user_id):
                     response = admin_pb2.ExportUserResponse(header=header, lines=piece)
-                    await send(context, response, self._reader_timeout_s)
+                    await send(context, response)
 
     async def _export(self, view: StateReader, user_id: str) -> AsyncIterator[bytes]:
         """Yields the export in pieces of whole lines."""
@@ -294,11 +292,7 @@ class AdminServicer(UserService):
                     now_s = time.monotonic()
                     if done or check.findings or now_s - said_s >= PROGRESS_S:
                         said_s = now_s
-                        await send(
-                            context,
-                            _checked(check, findings_left, header=header, done=done),
-                            self._reader_timeout_s,
-                        )
+                        await send(context, _checked(check, findings_left, header=header, done=done))
                         findings_left -= len(check.findings)
                         check.findings.clear()
 

@@ -55,15 +55,12 @@ Found = tuple[bytes, MediaRow]
 class MediaServicer(UserService):
     """Serves the media files through one node."""
 
-    def __init__(
-        self, node: Serving, headers: ResponseHeaders, settings: MediaSettings, *, reader_timeout_s: float
-    ) -> None:
+    def __init__(self, node: Serving, headers: ResponseHeaders, settings: MediaSettings) -> None:
         super().__init__(node, headers)
         self.keeper = MediaKeeper(node, settings)
         self.health = MediaHealth(self.keeper, node)
         self._uploads = Slots("uploads", settings.uploads_max, USER_UPLOADS_MAX)
         self._downloads = Slots("downloads", DOWNLOADS_MAX, USER_DOWNLOADS_MAX)
-        self._reader_timeout_s = reader_timeout_s
         self._cleanups: set[asyncio.Task[None]] = set()
 
     async def run(self) -> None:
@@ -130,14 +127,14 @@ class MediaServicer(UserService):
                 header=self._header(), media=_visible(request, file, row)
             )
             if request.offset == end:
-                await send(context, response, self._reader_timeout_s)
+                await send(context, response)
             with self.keeper.reporting():
                 async with contextlib.aclosing(self._content(file, row, request.offset, end)) as content:
                     async for data in content:
                         first = FIRST_CHUNK_BYTES if response.HasField("media") else CHUNK_BYTES
                         for start, stop in pairwise((0, *range(first, len(data), CHUNK_BYTES), len(data))):
                             response.data = data[start:stop]
-                            await send(context, response, self._reader_timeout_s)
+                            await send(context, response)
                             response = media_pb2.DownloadMediaResponse()
                         self.keeper.counts["downloaded_bytes"] += len(data)
 

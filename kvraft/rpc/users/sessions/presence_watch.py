@@ -49,13 +49,10 @@ def presence_message(
 class PresenceWatch:
     """Serves the presence subscriptions of one node."""
 
-    def __init__(
-        self, node: Serving, headers: ResponseHeaders, proxy: Proxy, *, reader_timeout_s: float
-    ) -> None:
+    def __init__(self, node: Serving, headers: ResponseHeaders, proxy: Proxy) -> None:
         self._node = node
         self._headers = headers
         self._proxy = proxy
-        self._reader_timeout_s = reader_timeout_s
         self._turns = ReadTurns(node.cells.now_s)
         self._quiet: set[Wakeup] = set()
         self._timer: asyncio.TimerHandle | None = None
@@ -90,7 +87,7 @@ class PresenceWatch:
                         continue
                 response = self._changes(request.viewer_id, changed, sent, remote)
                 if response.presences or clock() >= due_s:
-                    await send(context, response, self._reader_timeout_s)
+                    await send(context, response)
                     due_s = inf if is_quiet else clock() + IDLE_INTERVAL_S
                 await ready.wait(None if is_quiet else due_s)
                 if node.leader_id is None:

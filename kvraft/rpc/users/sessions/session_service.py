@@ -34,13 +34,11 @@ _LIST = session_pb2.DESCRIPTOR.services_by_name["SessionService"].methods_by_nam
 class SessionServicer(UserService):
     """Serves the sessions of one node."""
 
-    def __init__(
-        self, node: Serving, headers: ResponseHeaders, router: Router, *, reader_timeout_s: float
-    ) -> None:
+    def __init__(self, node: Serving, headers: ResponseHeaders, router: Router) -> None:
         super().__init__(node, headers)
         self._router = router
-        self._watch = SessionWatch(node, headers, reader_timeout_s=reader_timeout_s)
-        self.presence = PresenceWatch(node, headers, router.proxy, reader_timeout_s=reader_timeout_s)
+        self._watch = SessionWatch(node, headers)
+        self.presence = PresenceWatch(node, headers, router.proxy)
 
     async def ListDevices(
         self, request: session_pb2.ListDevicesRequest, _context: Context

@@ -17,7 +17,7 @@ from kvraft.machine.users.core.space import SessionEnd
 from kvraft.node.reads.read_turns import ReadTurns
 from kvraft.node.serving import Serving
 from kvraft.node.watches.watching import Canceled, Created, WatchOrder
-from kvraft.rpc.admission.sending import send
+from kvraft.rpc.admission import sending
 from kvraft.rpc.core.context import Context
 from kvraft.rpc.core.header import ResponseHeaders
 from kvraft.rpc.core.pacing import Wakeup
@@ -40,17 +40,10 @@ class SessionWatch:
     """Serves the watches of one node."""
 
     def __init__(
-        self,
-        node: Serving,
-        headers: ResponseHeaders,
-        *,
-        reader_timeout_s: float,
-        progress_interval_s: float = PROGRESS_INTERVAL_S,
+        self, node: Serving, headers: ResponseHeaders, *, progress_interval_s: float = PROGRESS_INTERVAL_S
     ) -> None:
-        """A watch whose client reads nothing for `reader_timeout_s` ends with SLOW_CONSUMER."""
         self._node = node
         self._headers = headers
-        self._reader_timeout_s = reader_timeout_s
         self._responses = WatchResponses(_event, ReadTurns(node.cells.now_s), progress_interval_s)
 
     async def serve(self, request: session_pb2.WatchSessionsRequest, context: Context) -> None:
@@ -89,11 +82,11 @@ class SessionWatch:
     async def _send(self, context: Context, response: bytes) -> None:
         """Sends a response. Watches report a stalled client as SLOW_CONSUMER rather than SLOW_READER."""
         try:
-            await send(context, response, self._reader_timeout_s)
+            await sending.send(context, response)
         except RequestError as error:
             if error.reason is not Reason.SLOW_READER:
                 raise
-            waited = f"the client did not read the stream for {self._reader_timeout_s:.0f} s"
+            waited = f"the client did not read the stream for {sending.READER_TIMEOUT_S:.0f} s"
             raise RequestError.of(Reason.SLOW_CONSUMER, waited) from None
 
     def _encoded(self, response: Response, from_revision: int) -> bytes:

@@ -189,7 +189,7 @@ def test_a_quiet_watch_sends_only_changes_and_ends_when_the_node_is_isolated(
         responses.append(encoded)
 
     async def story(viewer: Viewer, _lease_id: int) -> None:
-        watch = presence_watch.PresenceWatch(node, ResponseHeaders(node, 1), None, reader_timeout_s=10)
+        watch = presence_watch.PresenceWatch(node, ResponseHeaders(node, 1), None)
         request = session_pb2.WatchPresenceRequest(viewer_id="viewer", user_ids=["ann"])
         CALL.set(Call(Calls(), "test"))
         quiet = asyncio.create_task(watch.serve(request, SimpleNamespace(write=write), is_quiet=True))

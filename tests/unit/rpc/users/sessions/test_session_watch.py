@@ -285,10 +285,12 @@ class Caller:
         self.taken.put_nowait(session_pb2.WatchSessionsResponse.FromString(response))
 
 
-def test_slow_session_watcher_gets_an_error(service: Service) -> None:
+def test_slow_session_watcher_gets_an_error(service: Service, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("kvraft.rpc.admission.sending.READER_TIMEOUT_S", 0.02)
+
     async def story(it: Story) -> None:
         caller = Caller()
-        watch = SessionWatch(service.node, ResponseHeaders(service.node, 1), reader_timeout_s=0.02)
+        watch = SessionWatch(service.node, ResponseHeaders(service.node, 1))
         request = session_pb2.WatchSessionsRequest(user_ids=["alice"])
         serving = asyncio.create_task(watch.serve(request, caller))  # type: ignore[arg-type]
         await caller.taken.get()
@@ -306,9 +308,7 @@ def test_slow_session_watcher_gets_an_error(service: Service) -> None:
 def test_idle_session_watch_gets_progress_notifications(service: Service) -> None:
     async def story(it: Story) -> None:
         caller = Caller()
-        watch = SessionWatch(
-            service.node, ResponseHeaders(service.node, 1), reader_timeout_s=10, progress_interval_s=0.02
-        )
+        watch = SessionWatch(service.node, ResponseHeaders(service.node, 1), progress_interval_s=0.02)
         request = session_pb2.WatchSessionsRequest(user_ids=["alice"])
         serving = asyncio.create_task(watch.serve(request, caller))  # type: ignore[arg-type]
         await caller.taken.get()
