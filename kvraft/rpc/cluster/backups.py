@@ -13,21 +13,12 @@ from kvraft.machine.cells import commands, directory
 from kvraft.machine.keys import KV
 from kvraft.machine.machine import read_memory
 from kvraft.node.serving import Serving
-from kvraft.rpc.admission.sending import send
-from kvraft.rpc.core.context import Context
 from kvraft.rpc.core.rules import cell_error
 from kvraft.storage.chunks import chunks
 from kvraft.storage.data_directory import FORMAT_VERSION
 from kvraft.storage.interfaces import Identity, StateView
 from kvraft.v1 import backup_pb2
 from kvraft.version import __version__
-
-
-async def send_backup(node: Serving, identity: Identity, context: Context, partial_id: int = 0) -> None:
-    """Serves Backup. Raises RequestError, StorageError."""
-    async with aclosing(parts_of(node, identity, partial_id)) as parts:
-        async for part in parts:
-            await send(context, part)
 
 
 async def parts_of(

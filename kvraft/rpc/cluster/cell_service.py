@@ -11,7 +11,7 @@ from collections.abc import Sequence
 from kvraft.api.addresses import parse_address
 from kvraft.api.errors import RequestError
 from kvraft.api.reasons import Reason
-from kvraft.api.shards import CELL_ID_MAX, MOVE_SHARDS_MAX, SHARDS
+from kvraft.api.shards import CELL_ID_MAX, MOVE_SHARDS_MAX, REGION_RULE, SHARDS, is_region
 from kvraft.internal.v1.cell_pb2 import CellCommand, MapCommand
 from kvraft.internal.v1.cell_peer_pb2 import DescribeResponse
 from kvraft.machine import shards
@@ -19,9 +19,11 @@ from kvraft.machine.cells import commands, directory
 from kvraft.node.cells import holds, host
 from kvraft.node.cells.cells import Cells
 from kvraft.node.cells.replicator import auth_copy
+from kvraft.node.cells.retry import Retries
 from kvraft.node.serving import Serving
 from kvraft.rpc.cells import rejoins, upgrades
-from kvraft.rpc.cluster.placement import PlacementMethods
+from kvraft.rpc.cells.proxy import Proxy
+from kvraft.rpc.cells.tunneled import is_tunneled
 from kvraft.rpc.core.context import Context
 from kvraft.rpc.core.header import ResponseHeaders
 from kvraft.rpc.core.rules import cell_error, check_most, check_not_empty, invalid
@@ -32,9 +34,10 @@ from kvraft.v1 import cell_pb2, common_pb2
 HOLD_S_MAX = 60
 _SECRET_BYTES = 32
 _HELD_RETRIES, _HELD_RETRY_S = 8, 0.25
+_GET_USAGE = cell_pb2.DESCRIPTOR.services_by_name["CellService"].methods_by_name["GetShardUsage"]
 
 
-class CellServicer(PlacementMethods):
+class CellServicer:
     """Serves the cell operations of one node."""
 
     def __init__(self, node: Serving, headers: ResponseHeaders) -> None:
@@ -193,6 +196,54 @@ class CellServicer(PlacementMethods):
             held = await holds.release(cells, shard_map, request.hold_id)
         return cell_pb2.HoldCellsResponse(header=self._header(), shard_map=shard_map, held=held)
 
+    async def LabelCell(
+        self, request: cell_pb2.LabelCellRequest, _context: Context
+    ) -> cell_pb2.LabelCellResponse:
+        _check_region(request.region)
+        label = cell_pb2.Cell(cell_id=request.cell_id, region=request.region)
+        shard_map = await self._change(MapCommand(label_cell=label))
+        return cell_pb2.LabelCellResponse(header=self._header(), shard_map=shard_map)
+
+    async def LabelShards(
+        self, request: cell_pb2.LabelShardsRequest, _context: Context
+    ) -> cell_pb2.LabelShardsResponse:
+        count = request.shard_count or 1
+        check_most("shard_count", count, SHARDS)
+        check_most("first_shard", request.first_shard, SHARDS - count)
+        _check_region(request.region)
+        label = MapCommand.ShardLabel(
+            first_shard=request.first_shard, shard_count=count, region=request.region
+        )
+        shard_map = await self._change(MapCommand(label_shards=label))
+        return cell_pb2.LabelShardsResponse(header=self._header(), shard_map=shard_map)
+
+    async def GetShardUsage(
+        self, request: cell_pb2.GetShardUsageRequest, _context: Context
+    ) -> cell_pb2.GetShardUsageResponse:
+        """Returns a cell's shard usage, and forwards the call if it is another cell. An unknown cell may be
+        new, so the map is refreshed before it is refused."""
+        cells = self._node.cells
+        if request.cell_id == cells.cell_id:
+            response = await cells.usage.report()
+            response.header.CopyFrom(self._header())
+            return response
+
+        def is_known() -> bool:
+            return any(each.cell_id == request.cell_id for each in directory.live_cells(cells.shard_map()))
+
+        if not is_known():
+            await cells.refresh_map()
+        if is_tunneled() or not is_known():
+            raise cell_error(f"there is no cell {request.cell_id}")
+        return await Retries(cells).run(lambda: self._usage_of_other_cell(request))
+
+    async def _usage_of_other_cell(
+        self, request: cell_pb2.GetShardUsageRequest
+    ) -> cell_pb2.GetShardUsageResponse:
+        async with Proxy(self._node, self._headers).open(request.cell_id, _GET_USAGE, request) as forwarded:
+            responses: list[cell_pb2.GetShardUsageResponse] = [each async for each in forwarded.responses()]
+        return responses[0]
+
     async def _begin_move(self, request: cell_pb2.MoveShardsRequest) -> cell_pb2.ShardMap:
         """Queues a move. It retries while a backup holds the cells, which may briefly happen between two
         moves of a plan."""
@@ -246,3 +297,8 @@ def _check_addresses(peer_addresses: Sequence[str]) -> None:
             parse_address(address)
         except ValueError as error:
             raise invalid(f"peer_addresses[{position}]", str(error)) from None
+
+
+def _check_region(region: str) -> None:
+    if region and not is_region(region):
+        raise invalid("region", f"must have {REGION_RULE}")

@@ -28,7 +28,7 @@ from kvraft.rpc.auth import open_nodes
 from kvraft.rpc.cells import upgrades
 from kvraft.rpc.cells.proxy import Proxy
 from kvraft.rpc.cells.tunneled import is_tunneled
-from kvraft.rpc.cluster.backups import send_backup
+from kvraft.rpc.cluster.backups import parts_of
 from kvraft.rpc.cluster.log_hash import hash_log
 from kvraft.rpc.cluster.member_requests import check_add, check_member_id, check_update
 from kvraft.rpc.cluster.usage import largest_owners
@@ -114,7 +114,9 @@ class ClusterServicer:
         )
 
     async def Backup(self, request: backup_pb2.BackupRequest, context: Context) -> None:
-        await send_backup(self._node, self._log.identity, context, request.partial_id)
+        async with contextlib.aclosing(parts_of(self._node, self._log.identity, request.partial_id)) as parts:
+            async for part in parts:
+                await send(context, part)
 
     async def ListLargestOwners(
         self, request: cluster_pb2.ListLargestOwnersRequest, context: Context
