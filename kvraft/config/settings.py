@@ -502,14 +502,6 @@ def _take_from_members(found: Found) -> None:
         found.set_default(key, getattr(members[node_id], key), sources["initial_members"])
 
 
-def load_config(
-    *, file: Path | None, environment: Mapping[str, str], flags: Mapping[str, str]
-) -> tuple[ServerConfig, Mapping[str, object]]:
-    """Returns a node's settings, and the source of each key that is set. Raises ConfigError."""
-    config = reader.load(ServerConfig, file, environment, flags)
-    return config, config.sources
-
-
 def as_toml(config: ServerConfig) -> Iterator[str]:
     """Yields a line of TOML for each key, with its source as a comment."""
     for key in KEYS:

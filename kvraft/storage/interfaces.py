@@ -218,11 +218,6 @@ class StateUsage:
         """The size of LMDB's data file."""
         return self.rows_bytes + self.reusable_bytes
 
-    @property
-    def disk_bytes(self) -> int:
-        """The size of the data file and the watch history."""
-        return self.file_bytes + self.history_bytes
-
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class StateSizes:

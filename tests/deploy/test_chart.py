@@ -16,8 +16,9 @@ import pytest
 import yaml
 
 from kvraft.api.invitation import Invitation
+from kvraft.config import reader
 from kvraft.config.reader import environment_variable
-from kvraft.config.settings import KEYS, ServerConfig, load_config
+from kvraft.config.settings import KEYS, ServerConfig
 from kvraft.push import keys
 from kvraft.restore.commands import restore
 from tests.deploy.rendering import (
@@ -193,7 +194,7 @@ def _loaded(text: str, node_id: int, directory: Path) -> ServerConfig:
             (directory / folder / name).touch()
     file = directory / "kvraft.toml"
     file.write_text(text)
-    return load_config(file=file, environment={}, flags={})[0]
+    return reader.load(ServerConfig, file, {}, {})
 
 
 @pytest.mark.parametrize("values", VALUES, ids=lambda path: path.name)

@@ -9,7 +9,8 @@ from pathlib import Path
 
 import pytest
 
-from kvraft.config.settings import load_config
+from kvraft.config import reader
+from kvraft.config.settings import ServerConfig
 from kvraft.server.tls import NodeTls
 from tests.deploy.containers import Release, script
 from tests.deploy.rendering import rendered, template, validated
@@ -114,7 +115,7 @@ def test_after_a_failed_restore_no_empty_cluster_starts(tmp_path: Path) -> None:
 def test_a_node_notices_that_its_ca_was_replaced(port: str, tmp_path: Path) -> None:
     release = Release(validated(rendered()), tmp_path)
     node = release.container("StatefulSet/chat", 1)
-    config, _ = load_config(file=node.root / "etc/kvraft/config/pod-1.toml", environment={}, flags={})
+    config = reader.load(ServerConfig, node.root / "etc/kvraft/config/pod-1.toml", {}, {})
     tls = NodeTls(config)
     assert tls.check() == []
 

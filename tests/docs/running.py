@@ -19,7 +19,8 @@ from types import CodeType
 from typing import Any
 
 import kvraft.client
-from kvraft.config.settings import load_config
+from kvraft.config import reader
+from kvraft.config.settings import ServerConfig
 from kvraft.testing import LocalCluster
 from tests.docs.blocks import Block
 from tests.support.launcher import relay
@@ -93,7 +94,7 @@ class Page:
     def _configuration(self, block: Block) -> None:
         path = self._folder / f"line_{block.line}.toml"
         path.write_text(f"{block.given}\n{block.code}")
-        load_config(file=path, environment={}, flags={"node_id": "1"})[0]
+        reader.load(ServerConfig, path, {}, {"node_id": "1"})
 
     # --- Python -------------------------------------------------------------------------------
 

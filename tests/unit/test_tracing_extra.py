@@ -6,7 +6,8 @@ import sys
 
 import pytest
 
-from kvraft.config.settings import load_config
+from kvraft.config import reader
+from kvraft.config.settings import ServerConfig
 from kvraft.config.values import ConfigError
 
 FLAGS = {
@@ -29,9 +30,9 @@ FLAGS = {
 def test_missing_tracing_package_is_reported(
     module: str, package: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    load_config(file=None, environment={}, flags=FLAGS)
+    reader.load(ServerConfig, None, {}, FLAGS)
     for name in [name for name in sys.modules if name.startswith(f"{module}.")]:
         monkeypatch.delitem(sys.modules, name)
     monkeypatch.setitem(sys.modules, module, None)
     with pytest.raises(ConfigError, match=rf"needs {package}: .*\[tracing\]"):
-        load_config(file=None, environment={}, flags=FLAGS)
+        reader.load(ServerConfig, None, {}, FLAGS)

@@ -29,7 +29,6 @@ from kvraft.api import errors, relay, request_limits
 from kvraft.api.errors import RequestError
 from kvraft.api.operations import Operation, of_rpc, operations
 from kvraft.api.reasons import LAST_TAG, UNREAD, Reason
-from kvraft.node.protocols import levels
 from kvraft.rpc.admission import policy
 from kvraft.rpc.admission.calls import CALL, SMALL_RESPONSE_BYTES, Call, Calls, set_deadline
 from kvraft.rpc.admission.embedded_call import EmbeddedCall
@@ -66,12 +65,6 @@ _IS_LEASE_PROBE = ContextVar("is_lease_probe", default=False)
 """Idle clients probe all the time and expect an error, which would hide real ones in the metrics."""
 
 
-async def _no_audit(_: Operation, __: Message) -> None: ...
-
-
-async def _no_authentication(_: Call, __: Operation) -> None: ...
-
-
 class Gate(grpc.GenericRpcHandler):
     """The only handler of a gRPC server. It is passed to `add_...Servicer_to_server` in place of the server,
     because gRPC polls each registered method separately, which slows down every call."""
@@ -80,10 +73,10 @@ class Gate(grpc.GenericRpcHandler):
         self,
         server: Server,
         *,
-        node_refusal: Callable[[], RequestError | None] = lambda: None,
-        level: Callable[[], int] = lambda: levels.OWN.level_max,
-        authenticate: Authenticate = _no_authentication,
-        audit: Audit = _no_audit,
+        node_refusal: Callable[[], RequestError | None],
+        level: Callable[[], int],
+        authenticate: Authenticate,
+        audit: Audit,
         on_storage_error: Callable[[StorageError], None],
     ) -> None:
         """`node_refusal` returns the error for all operations except those about the node, if there is one.

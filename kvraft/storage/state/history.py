@@ -245,11 +245,6 @@ class HistoryFlush:
         return True
 
 
-def first_key(revision: int) -> bytes:
-    """Returns the key of a block that begins with the first change of a revision."""
-    return _KEY.pack(revision, 0)
-
-
 def _encoded(unflushed: _Unflushed, time_ms: int) -> Iterator[Block]:
     """Yields the changes as blocks, in the module's format."""
     begin = 0

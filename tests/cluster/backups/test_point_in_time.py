@@ -26,7 +26,8 @@ from kvraft.backup.archive.names import File, Kind, format_time
 from kvraft.backup.archive.store import Store, open_store
 from kvraft.backup.errors import BackupError
 from kvraft.client import AlarmKind, Client, KvraftError, NotFound, Unauthenticated
-from kvraft.config.settings import load_config
+from kvraft.config import reader
+from kvraft.config.settings import ServerConfig
 from kvraft.local.ports import free_ports
 from kvraft.machine import features, shards
 from kvraft.machine.users.core.rows import find_user
@@ -658,7 +659,7 @@ def assert_erases_in_a_frozen_shard(store: Store, until: str, target: Path) -> N
         state.put(shards.TABLE, bytes(table), before)
         state.mark_applied(state.applied.index, state.applied.term)
         state.flush_now()
-    config, _ = load_config(file=None, environment={}, flags=NODE)
+    config = reader.load(ServerConfig, None, {}, NODE)
     arguments = target, replayed.generation, config, replayed.backup, Repairs(erasures={"eve": 0})
     options = Options(rejoin=True)
     restoring.begin(

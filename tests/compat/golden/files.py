@@ -19,7 +19,8 @@ from pathlib import Path
 
 from kvraft.backup import audit_files, erasures
 from kvraft.backup_writer.location import ARCHIVE_RECORD_FILE, BACKUP_RECORD_FILE, Location
-from kvraft.config.settings import load_config
+from kvraft.config import reader
+from kvraft.config.settings import ServerConfig
 from kvraft.raft.types import Index
 from kvraft.storage.state.mismatch_file import Mismatch, read_mismatch, write_mismatch
 from tests.unit.backup.test_erasures import digest, erasure
@@ -32,7 +33,7 @@ _ERASED = ("dora", "eve")
 def _location(record_name: str) -> Location:
     """Its paths are relative to the working directory."""
     flags = {"node_id": "1", "cluster_name": "test", "initial_members": "1=[::1]:1,[::1]:2", "data_dir": "/"}
-    config, _ = load_config(file=None, environment={}, flags=flags)
+    config = reader.load(ServerConfig, None, {}, flags)
     return Location(_BACKUPS, replace(config, data_dir=Path(), backup_volume="first"), record_name)
 
 

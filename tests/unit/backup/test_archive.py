@@ -20,7 +20,8 @@ from kvraft.backup.errors import AmbiguousError, BackupError
 from kvraft.backup.origin import Origin
 from kvraft.backup_writer import archiver, recent
 from kvraft.backup_writer.archive_maintenance import ArchiveMaintenance
-from kvraft.config.settings import load_config
+from kvraft.config import reader
+from kvraft.config.settings import ServerConfig
 from kvraft.config.values import ConfigError
 from kvraft.machine import shards
 from kvraft.media.threads import DaemonThreads
@@ -153,7 +154,7 @@ def test_the_files_of_a_removed_cell_expire_and_those_of_a_dead_cell_do_not(tmp_
         for file in (erasures, base(10, 5), log(20, 6, 7)):
             store.write(replace(file, cell_id=cell_id).name, ())
     shard_map = ShardMap(cells=[{"cell_id": 0}, {"cell_id": 1}, {"cell_id": 2, "state": CELL_STATE_REMOVED}])
-    config, _ = load_config(file=None, environment={}, flags=NODE)
+    config = reader.load(ServerConfig, None, {}, NODE)
 
     def kinds_left(oldest_ms):
         node = SimpleNamespace(
@@ -227,7 +228,7 @@ def test_the_memory_copy_is_bounded_and_has_no_gap(monkeypatch):
 )
 def test_an_incomplete_configuration_is_refused(flags, problem):
     with pytest.raises(ConfigError, match=problem):
-        load_config(file=None, environment={}, flags=NODE | {"backup_archive_interval_ms": "10s"} | flags)
+        reader.load(ServerConfig, None, {}, NODE | {"backup_archive_interval_ms": "10s"} | flags)
 
 
 def test_the_archive_counts_for_the_time_until_which_backups_hold_an_erased_user():
@@ -236,7 +237,7 @@ def test_the_archive_counts_for_the_time_until_which_backups_hold_an_erased_user
         "backup_archive_store": "s3://bucket",
         "backup_key_file": __file__,
     }
-    assert load_config(file=None, environment={}, flags=NODE | flags)[0].backups_kept == timedelta(days=4)
+    assert reader.load(ServerConfig, None, {}, NODE | flags).backups_kept == timedelta(days=4)
 
 
 def test_documented_lineage_example():

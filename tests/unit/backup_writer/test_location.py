@@ -20,7 +20,8 @@ from kvraft.backup_writer import blocking, location_watch
 from kvraft.backup_writer.location import LocationError
 from kvraft.backup_writer.location_watch import Locations
 from kvraft.backup_writer.scheduled_backups import ScheduledBackups
-from kvraft.config.settings import load_config
+from kvraft.config import reader
+from kvraft.config.settings import ServerConfig
 from kvraft.process import mounts
 from tests.unit.backup_writer.test_scheduled_backups import IDENTITY, Story
 
@@ -45,7 +46,7 @@ class Machine(Story):
     def start(self, *, joins: bool = False, **flags: str) -> None:
         own = {"node_id": "1", "cluster_name": "chat", "initial_members": "1=[::1]:1,[::1]:2"}
         paths = {"data_dir": str(self.root / "data"), "backup_directory": str(self.folder)}
-        config, _ = load_config(file=None, environment={}, flags=own | paths | flags)
+        config = reader.load(ServerConfig, None, {}, own | paths | flags)
         if joins:
             config = replace(config, join=Mock(Invitation))
         self.node.jobs.resolve(JOB)

@@ -18,7 +18,8 @@ from kvraft.backup.origin import Origin
 from kvraft.backup.retention import Retention
 from kvraft.backup.schedule import DONE
 from kvraft.backup_writer.scheduled_backups import ScheduledBackups
-from kvraft.config.settings import load_config
+from kvraft.config import reader
+from kvraft.config.settings import ServerConfig
 from kvraft.internal.v1 import command_pb2
 from kvraft.machine import leases
 from kvraft.machine.users.auth import audit
@@ -52,7 +53,7 @@ class Story:
         self.node = FakeNode()
         self.node.wall_ms = int(NOW.timestamp() * 1_000)
         flags = {"node_id": "1", "cluster_name": "chat", "initial_members": "1=[::1]:1,[::1]:2"}
-        config, _ = load_config(file=None, environment={}, flags=flags | {"data_dir": str(tmp_path)})
+        config = reader.load(ServerConfig, None, {}, flags | {"data_dir": str(tmp_path)})
         config = replace(
             config,
             backup_directory=self.folder,

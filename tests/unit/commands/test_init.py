@@ -20,7 +20,8 @@ from click.testing import CliRunner, Result
 from kvraft.commands.apply import restoring
 from kvraft.commands.init import additions, files, new_site, variables
 from kvraft.commands.main import main
-from kvraft.config.settings import load_config
+from kvraft.config import reader
+from kvraft.config.settings import ServerConfig
 from kvraft.local import issuer
 from kvraft.process import exit_codes
 from kvraft.proxy.policy import read_policy
@@ -117,7 +118,7 @@ def test_nodes_on_one_machine_have_a_valid_secured_configuration(tmp_path: Path)
     file = directory / "node2" / "kvraft.toml"
     checked = CliRunner().invoke(main, ["config", "check", f"--config={file}"])
     assert (checked.exit_code, "warning" in checked.output) == (0, False), checked.output
-    config, _ = load_config(file=file, environment={}, flags={})
+    config = reader.load(ServerConfig, file, {}, {})
     assert (config.node_id, config.client_address, config.require_auth) == (2, "localhost:7003", True)
     assert config.tls_client_ca_file is not None
     gateway = tomllib.loads((directory / "gateway" / "gateway.toml").read_text("utf-8"))
@@ -247,7 +248,7 @@ def test_all_nodes_encrypt_their_backups_with_one_key(tmp_path: Path) -> None:
     output = init(directory, *LOCAL).output
     key = (directory / "backup.key").read_bytes()
     for node in ("node1", "node2", "node3"):
-        config, _ = load_config(file=directory / node / "kvraft.toml", environment={}, flags={})
+        config = reader.load(ServerConfig, directory / node / "kvraft.toml", {}, {})
         assert (config.backup_directory, config.backup_key_file.read_bytes()) == (directory / "backups", key)
         assert (config.archive_location, config.backup_archive_interval_ms) == (
             f"{directory}/backups",
@@ -280,7 +281,7 @@ def test_a_cell_and_a_gateway_get_the_edited_settings_and_unused_ports(tmp_path:
     assert before.items() <= contents(directory).items()
 
     own = directory / "cell1/node2"
-    config, _ = load_config(file=own / "kvraft.toml", environment={}, flags={})
+    config = reader.load(ServerConfig, own / "kvraft.toml", {}, {})
     assert (config.cell, config.node_id, config.ops_address) == (1, 2, "localhost:9604")
     assert (config.data_dir, config.tls_cert_file) == (own / "data", own / "server.pem")
     assert (config.state_quota_bytes, config.require_auth, config.initial_auth_file) == (1 << 30, True, None)
@@ -311,7 +312,7 @@ def test_additions_to_a_closed_deployment_of_0_9_0_are_closed(tmp_path: Path) ->
         edit(directory / file, "require_auth = true", 'defaults = "0.9"')
     for kind in ("cell", "gateway"):
         assert init(directory, f"--add={kind}", "localhost").exit_code == 0
-    config, _ = load_config(file=directory / "cell1/node1/kvraft.toml", environment={}, flags={})
+    config = reader.load(ServerConfig, directory / "cell1/node1/kvraft.toml", {}, {})
     assert config.require_auth
     assert tomllib.loads((directory / "gateway2/gateway.toml").read_text())["defaults"] == "0.9"
 

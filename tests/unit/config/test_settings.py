@@ -13,8 +13,9 @@ import pytest
 from kvraft.api.addresses import MemberAddresses, is_loopback, parse_address
 from kvraft.api.invitation import Invitation
 from kvraft.api.limits import NUMBER_MAX
+from kvraft.config import reader
 from kvraft.config.reader import environment_variable, flag
-from kvraft.config.settings import KEYS, RELOADABLE, ServerConfig, as_toml, load_config
+from kvraft.config.settings import KEYS, RELOADABLE, ServerConfig, as_toml
 from kvraft.config.values import ConfigError
 from kvraft.node.settings import NodeSettings
 from kvraft.raft.settings import Settings
@@ -33,7 +34,7 @@ initial_members = [
 
 
 def load(file: Path | None = None, environment: dict[str, str] | None = None, **flags: str) -> ServerConfig:
-    return load_config(file=file, environment=environment or {}, flags=flags)[0]
+    return reader.load(ServerConfig, file, environment or {}, flags)
 
 
 def load_with(**flags: str) -> ServerConfig:
@@ -466,7 +467,7 @@ def test_printed_config_loads_to_the_same_settings(tmp_path: Path) -> None:
     assert 'log_level = "info"   # default' in lines
     file = tmp_path / "kvraft.toml"
     file.write_text("\n".join(lines))
-    assert load_config(file=file, environment={}, flags={})[0] == config
+    assert reader.load(ServerConfig, file, {}, {}) == config
 
 
 def test_config_reload_is_all_or_nothing() -> None:

@@ -12,7 +12,8 @@ from pathlib import Path
 
 import pytest
 
-from kvraft.config.settings import load_config
+from kvraft.config import reader
+from kvraft.config.settings import ServerConfig
 from kvraft.config.values import ConfigError
 from kvraft.local.ports import free_ports
 from kvraft.media.settings import MediaSettings
@@ -121,7 +122,7 @@ def test_a_node_does_not_import_obstore_at_its_start() -> None:
 )
 def test_invalid_media_store_setting_is_refused(flags: dict[str, str], problem: str) -> None:
     with pytest.raises(ConfigError, match=problem):
-        load_config(file=None, environment={}, flags=NODE | flags)
+        reader.load(ServerConfig, None, {}, NODE | flags)
 
 
 @pytest.mark.parametrize(

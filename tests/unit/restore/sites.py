@@ -14,7 +14,8 @@ import pytest
 from kvraft.backup.archive.store import open_store
 from kvraft.backup.origin import Origin
 from kvraft.backup_writer.archiver import Archiver
-from kvraft.config.settings import ServerConfig, load_config
+from kvraft.config import reader
+from kvraft.config.settings import ServerConfig
 from kvraft.internal.v1.command_pb2 import Command, CommandBatch, CommandGroup
 from kvraft.machine import features
 from kvraft.machine.machine import BATCH_VERSION, Machine
@@ -70,7 +71,7 @@ class World(contextlib.ExitStack):
             "backup_archive_keep_ms": str(KEEP_MS),
             "backup_key_file": str(self.root / "key"),
         }
-        return load_config(file=None, environment={}, flags=flags | self.flags)[0]
+        return reader.load(ServerConfig, None, {}, flags | self.flags)
 
     def found(self, port: int = 7001, *, level: int = features.LATEST) -> Site:
         """Starts an empty node."""

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import AsyncIterator, Callable
+from unittest.mock import AsyncMock
 
 import grpc
 import grpc.aio
@@ -12,6 +13,7 @@ from google.protobuf.descriptor import MethodDescriptor
 from google.protobuf.descriptor_pb2 import FileDescriptorProto
 from grpc_reflection.v1alpha.reflection_pb2 import ServerReflectionRequest, ServerReflectionResponse
 
+from kvraft.machine import features
 from kvraft.rpc.admission.gate import Gate
 from kvraft.rpc.commands.writes import Writes
 from kvraft.rpc.core.header import ResponseHeaders
@@ -103,7 +105,14 @@ def test_streaming_response_sends_headers_before_its_first_message(
 ) -> None:
     async def headers() -> None:
         server = grpc.aio.server(options=[("grpc.so_reuseport", 0)])
-        services = Gate(server, on_storage_error=lambda error: None)
+        services = Gate(
+            server,
+            node_refusal=lambda: None,
+            level=lambda: features.LATEST,
+            authenticate=AsyncMock(),
+            audit=AsyncMock(),
+            on_storage_error=lambda error: None,
+        )
         handler = grpc.unary_stream_rpc_method_handler(behavior)
         services.add_registered_method_handlers("test.Quiet", {"Watch": handler})
         assert services.names == ["test.Quiet"]

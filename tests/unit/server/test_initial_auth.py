@@ -17,7 +17,8 @@ from structlog.testing import capture_logs
 from kvraft.api.errors import RequestError
 from kvraft.api.operations import operations
 from kvraft.commands.init.secrets import generate
-from kvraft.config.settings import ServerConfig, load_config
+from kvraft.config import reader
+from kvraft.config.settings import ServerConfig
 from kvraft.internal.v1.command_pb2 import CommandBatch
 from kvraft.machine import features
 from kvraft.machine.machine import BATCH_VERSION
@@ -212,7 +213,7 @@ def test_a_cluster_with_users_gets_auth_but_no_policy_that_deletes_their_data() 
 def config_with(file: Path, **flags: str) -> ServerConfig:
     flags |= {"node_id": "1", "cluster_name": "chat", "initial_members": "1=127.0.0.1:7001,127.0.0.1:7002"}
     flags |= {"data_dir": str(file.parent / "data"), "initial_auth_file": str(file)}
-    return load_config(file=None, environment={}, flags=flags)[0]
+    return reader.load(ServerConfig, None, {}, flags)
 
 
 def test_an_empty_node_whose_file_was_removed_starts_closed(tmp_path: Path) -> None:

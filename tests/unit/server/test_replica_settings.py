@@ -5,7 +5,8 @@ from __future__ import annotations
 import pytest
 from structlog.testing import capture_logs
 
-from kvraft.config.settings import load_config
+from kvraft.config import reader
+from kvraft.config.settings import ServerConfig
 from kvraft.process import memory
 from kvraft.server.replica_settings import node_settings
 
@@ -26,7 +27,7 @@ def settings_with(monkeypatch):
 
     def settings_with(limit_mib, **flags):
         monkeypatch.setattr(memory, "limit_bytes", lambda: limit_mib * MIB)
-        return node_settings(load_config(file=None, environment={}, flags=NODE | flags)[0])
+        return node_settings(reader.load(ServerConfig, None, {}, NODE | flags))
 
     return settings_with
 

@@ -15,8 +15,9 @@ from cryptography.hazmat.primitives.asymmetric import ec, ed25519
 
 from kvraft.api.addresses import MemberAddresses
 from kvraft.commands.main import main
+from kvraft.config import reader
 from kvraft.config.reader import flag
-from kvraft.config.settings import load_config
+from kvraft.config.settings import ServerConfig
 from kvraft.server.join_flags import join_flags
 from kvraft.server.tls import NodeTls
 from kvraft.tls.authority import NODE_FILES, Authorities
@@ -55,7 +56,7 @@ class Files:
         }
 
     def start(self, *, has_data: bool = False) -> NodeTls:
-        config, _ = load_config(file=None, environment={}, flags=self.flags)
+        config = reader.load(ServerConfig, None, {}, self.flags)
         if has_data:
             (config.data_dir / "log").mkdir(parents=True)
             (config.data_dir / "log" / f"{1:016x}.log").touch()
@@ -213,10 +214,10 @@ def test_config_check_validates_certificates(files: Files) -> None:
 
 
 def test_a_new_member_gets_the_transport_settings(files: Files) -> None:
-    config, _ = load_config(file=None, environment={}, flags=files.flags)
+    config = reader.load(ServerConfig, None, {}, files.flags)
     assert set(join_flags(config)) == {f"{flag(key)}={files.flags[key]}" for key in NODE_FILES}
     plaintext = {key: value for key, value in files.flags.items() if key not in NODE_FILES}
-    config, _ = load_config(file=None, environment={}, flags={**plaintext, "insecure": "true"})
+    config = reader.load(ServerConfig, None, {}, {**plaintext, "insecure": "true"})
     assert join_flags(config) == ["--insecure"]
 
 

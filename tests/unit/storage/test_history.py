@@ -165,7 +165,7 @@ def test_a_block_ends_with_the_change_that_fills_it(state: LayeredState) -> None
     state.history.record(log, 0)
     state.mark_applied(Index(1), Term(1))
     flush(state)
-    blocks = list(state._reader.history(history.first_key(1)))
+    blocks = list(state._reader.history(history._KEY.pack(1, 0)))
     found = [
         [(revision, change[0]) for revision, change in history._changes_of(block, 1)] for block in blocks
     ]
@@ -210,7 +210,7 @@ def test_history_over_the_byte_limit_is_trimmed(state: LayeredState) -> None:
     assert read(state, state.history.oldest_revision)[-1][0] == 200
     extent = state._shared.engine.history
     assert extent is not None
-    blocks = list(state._reader.history(history.first_key(1)))
+    blocks = list(state._reader.history(history._KEY.pack(1, 0)))
     assert extent.size_bytes == sum(map(disk_bytes, blocks)) <= 100_000
 
 
@@ -341,7 +341,7 @@ def test_flipped_bit_in_a_block_location_is_detected(
     with lmdb.open(str(tmp_path / "00000001"), max_dbs=3) as environment:
         blocks = environment.open_db(b"history", create=False)
         with environment.begin(db=blocks, write=True) as transaction:
-            key = history.first_key(1)
+            key = history._KEY.pack(1, 0)
             entry = bytearray(transaction.get(key) or b"")
             entry[7] ^= 1
             transaction.put(key, bytes(entry))

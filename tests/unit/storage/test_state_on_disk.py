@@ -20,7 +20,7 @@ import pytest
 from kvraft.raft.configuration import Configuration
 from kvraft.raft.types import Index, Term
 from kvraft.storage.errors import CorruptionError, DataDirectoryError, ExhaustedError, StorageError
-from kvraft.storage.interfaces import Applied, HistoryExtent, HistoryLimits
+from kvraft.storage.interfaces import Applied, HistoryExtent, HistoryLimits, StateUsage
 from kvraft.storage.state import (
     FIRST_GENERATION,
     LayeredState,
@@ -50,6 +50,10 @@ def fill(state: LayeredState, **rows: bytes) -> None:
     assert state.freeze()
     state.flush()
     state.flush_done()
+
+
+def disk_bytes(usage: StateUsage) -> int:
+    return usage.file_bytes + usage.history_bytes
 
 
 def data_file(directory: Path) -> Path:
@@ -147,10 +151,10 @@ def test_an_open_view_does_not_make_the_file_grow(tmp_path: Path) -> None:
     state = open_first(tmp_path)
 
     def growth_bytes() -> int:
-        before = state.usage.disk_bytes
+        before = disk_bytes(state.usage)
         for turn in range(5):
             fill(state, a=bytes((turn,)) * 100_000)
-        return state.usage.disk_bytes - before
+        return disk_bytes(state.usage) - before
 
     growth_bytes()
     assert growth_bytes() == 0
@@ -396,7 +400,7 @@ def test_a_sound_file_may_lack_pages_at_its_end(tmp_path: Path) -> None:
     engine = LmdbEngine.open(data_file(tmp_path).parent)
     keys = [b"%06d" % number for number in range(3000)]
     engine.write([*((key, bytes(300)) for key in keys), *((key, None) for key in keys[::-1])], applied)
-    assert data_file(tmp_path).stat().st_size < engine.usage.disk_bytes
+    assert data_file(tmp_path).stat().st_size < disk_bytes(engine.usage)
     engine.close()
     assert check(tmp_path) == (1, 1)
 

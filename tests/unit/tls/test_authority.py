@@ -12,7 +12,8 @@ import pytest
 from click.testing import CliRunner, Result
 
 from kvraft.commands.main import main
-from kvraft.config.settings import load_config
+from kvraft.config import reader
+from kvraft.config.settings import ServerConfig
 from kvraft.process import exit_codes
 from kvraft.storage.data_directory import DataDirectory
 from kvraft.tls.authority import Authorities
@@ -122,7 +123,7 @@ def test_certs_command_prints_a_loadable_configuration(tmp_path: Path) -> None:
     members = '[{ id = 1, client_address = "10.0.0.1:7001", peer_address = "10.0.0.1:7002" }]'
     file.write_text("\n".join(['cluster_name = "chat"', f"initial_members = {members}", *lines]))
     flags = {"node_id": "1", "data_dir": str(tmp_path)}
-    config = load_config(file=file, environment={}, flags=flags)[0]
+    config = reader.load(ServerConfig, file, {}, flags)
     assert config.tls_cert_file == tmp_path / "certs" / "node1" / "server.pem"
     certificate, *_ = shlex.split(
         certs("client", directory, "billing").split("CERT_FILE=")[1].splitlines()[0]
