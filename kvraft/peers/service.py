@@ -27,6 +27,7 @@ from kvraft.peers import convert, founding, snapshots
 from kvraft.peers.convert import PeerProtocolError
 from kvraft.peers.network import PeerNetwork
 from kvraft.peers.streams import ACCEPTED, REMOVED, InboundStreams, read_each
+from kvraft.process.tasks import cancel_and_wait
 from kvraft.raft import messages
 from kvraft.raft.events import Unreachable
 from kvraft.raft.types import NodeId, SnapshotMetadata, Term
@@ -240,10 +241,7 @@ class RaftServicer(raft_pb2_grpc.RaftServiceServicer):
             except PeerProtocolError as error:
                 await self._refuse_peer(sender, f"violated the protocol: {error}", context)
             finally:
-                for task in (writer, reader):
-                    if task is not None:
-                        task.cancel()
-                await asyncio.gather(*filter(None, (writer, reader)), return_exceptions=True)
+                await cancel_and_wait(writer, reader)
 
     async def _refuse_peer(self, peer: NodeId, why: str, context: Context) -> NoReturn:
         """Names who sent what no correct node sends; `why` follows the peer's name."""

@@ -17,7 +17,7 @@ from kvraft.api import text_files
 from kvraft.api.shard_ranges import parse_ranges
 from kvraft.config.flags import read_flags_or_refuse, setting_flags
 from kvraft.config.settings import ServerConfig
-from kvraft.process.usage import EXISTING_FILE, UserPath, check_python, refuse
+from kvraft.process.usage import EXISTING_DIRECTORY, EXISTING_FILE, UserPath, check_python, refuse
 
 if TYPE_CHECKING:
     from kvraft.restore.options import Options
@@ -89,11 +89,8 @@ def _digests(_context: click.Context, _parameter: click.Parameter, texts: Sequen
     return {each[:-65]: bytes.fromhex(each[-64:]) for each in texts}
 
 
-_data_directory = UserPath(exists=True, file_okay=False, path_type=Path)
-
-
 @click.command()
-@click.argument("directories", nargs=-1, required=True, type=_data_directory, metavar="DATA_DIR...")
+@click.argument("directories", nargs=-1, required=True, type=EXISTING_DIRECTORY, metavar="DATA_DIR...")
 @click.option("--check", is_flag=True, help="Verify the checksums of the entire state and watch history.")
 @click.option(
     "-o",
@@ -123,7 +120,7 @@ def inspect(directories: tuple[Path, ...], check: bool, output: str) -> None:
 
 
 @click.command()
-@click.argument("directory", type=_data_directory, metavar="DATA_DIR")
+@click.argument("directory", type=EXISTING_DIRECTORY, metavar="DATA_DIR")
 @click.option(
     "--unsafe-new-cluster",
     is_flag=True,
@@ -144,7 +141,7 @@ def inspect(directories: tuple[Path, ...], check: bool, output: str) -> None:
 )
 @click.option(
     "--log-from",
-    type=_data_directory,
+    type=EXISTING_DIRECTORY,
     metavar="OTHER_DIR",
     help="Also apply the later entries in the log of this node, whose state may be damaged. The directory "
     "is only read, and can be a copy.",

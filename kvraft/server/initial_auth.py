@@ -9,7 +9,6 @@ from __future__ import annotations
 
 import asyncio
 import base64
-import bisect
 import json
 import os
 import re
@@ -22,6 +21,7 @@ from typing import Any, cast
 
 import structlog
 from google.protobuf import json_format
+from sortedcontainers import SortedDict
 
 from kvraft.api import text_files
 from kvraft.api.errors import RequestError
@@ -235,8 +235,7 @@ class _Rows:
     """A `StateTransaction` in memory."""
 
     def __init__(self) -> None:
-        self._rows: dict[bytes, bytes] = {}
-        self._keys: list[bytes] = []
+        self._rows: SortedDict[bytes, bytes] = SortedDict()
 
     def get(self, key: bytes) -> bytes | None:
         return self._rows.get(key)
@@ -244,18 +243,14 @@ class _Rows:
     def scan(
         self, start: bytes, end: bytes | None, *, reverse: bool = False
     ) -> Iterator[tuple[bytes, bytes]]:
-        last = None if end is None else bisect.bisect_left(self._keys, end)
-        found = self._keys[bisect.bisect_left(self._keys, start) : last]
-        return ((key, self._rows[key]) for key in (reversed(found) if reverse else found))
+        found = list(self._rows.irange(start, end, (True, False), reverse))
+        return ((key, self._rows[key]) for key in found)
 
-    def put(self, key: bytes, value: bytes, previous: bytes | None) -> None:
-        if previous is None:
-            bisect.insort(self._keys, key)
+    def put(self, key: bytes, value: bytes, previous: bytes | None) -> None:  # noqa: ARG002
         self._rows[key] = value
 
     def delete(self, key: bytes, previous: bytes) -> None:  # noqa: ARG002 - the protocol names it
         del self._rows[key]
-        self._keys.remove(key)
 
 
 def _entry(commands: list[UserDataCommand]) -> bytes:

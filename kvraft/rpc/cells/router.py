@@ -17,6 +17,7 @@ from kvraft.api.shards import shard_of
 from kvraft.machine.shards import HOME
 from kvraft.node.cells.retry import Retries, for_client
 from kvraft.node.serving import Serving
+from kvraft.process.tasks import cancel_and_wait
 from kvraft.rpc.admission.redaction import is_leader_lookup
 from kvraft.rpc.admission.sending import send
 from kvraft.rpc.cells.proxy import Forwarded, Proxy
@@ -182,9 +183,7 @@ class Forwarding:
             is_in_doubt = changes_state and self.has_begun and error.reason is Reason.NO_LEADER
             raise (error.in_doubt() if is_in_doubt else error) from None
         finally:
-            receiver.cancel()
-            sender.cancel()
-            await asyncio.gather(receiver, sender, return_exceptions=True)
+            await cancel_and_wait(receiver, sender)
 
     async def _receive(self, forwarded: Forwarded, is_wanted: asyncio.Event | None) -> Any:
         """Sends a stream's responses on, or returns the single response. Sets `is_wanted` when the other cell
