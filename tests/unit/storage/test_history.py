@@ -358,7 +358,7 @@ def test_each_start_opens_a_new_history_file_and_trimmed_files_are_deleted(
         log += record(state, 10 * start + 1, 10 * start + 10)
         flush(state)
         assert read(state, 1) == log
-        assert state.usage.disk_bytes > sum(block_files(tmp_path).values()) > 0
+        assert state.usage.file_bytes + state.usage.history_bytes > sum(block_files(tmp_path).values()) > 0
         state.close()
     assert list(block_files(tmp_path)) == ["00000001.blocks", "00000002.blocks", "00000003.blocks"]
     state = open_state(tmp_path, FIRST_GENERATION, configuration=Configuration.of((1,)))
