@@ -238,7 +238,8 @@ class _Rows:
         self._rows: SortedDict[bytes, bytes] = SortedDict()
 
     def get(self, key: bytes) -> bytes | None:
-        return self._rows.get(key)
+        row: bytes | None = self._rows.get(key)
+        return row
 
     def scan(
         self, start: bytes, end: bytes | None, *, reverse: bool = False
