@@ -320,9 +320,10 @@ export class Commands {
     });
   }
 
-  updateGroup(groupId: string, { title, adminsOnly }: { title?: string; adminsOnly?: boolean }): Promise<void> {
-    const paths = [title === undefined ? [] : "title", adminsOnly === undefined ? [] : "admins_only"].flat();
-    return paths.length ? this.#updateGroup(groupId, paths, { title, adminsOnly }) : Promise.resolve();
+  updateGroup(groupId: string, fields: { title?: string; adminsOnly?: boolean; open?: boolean }): Promise<void> {
+    const byPath = { title: fields.title, admins_only: fields.adminsOnly, open: fields.open };
+    const paths = Object.entries(byPath).flatMap(([path, value]) => (value === undefined ? [] : path));
+    return paths.length ? this.#updateGroup(groupId, paths, fields) : Promise.resolve();
   }
 
   addMembers(groupId: string, userIds: string[]): Promise<void> {
@@ -344,9 +345,10 @@ export class Commands {
     try {
       await this.removeMembers(groupId, [userId]);
     } catch (error) {
-      // A channel must not pass to an arbitrary subscriber.
-      const { channel } = this.#engine.model.conversation(`g${groupId}`);
-      if (asChatError(error).reason !== "LAST_OWNER" || channel) throw error;
+      if (asChatError(error).reason !== "LAST_OWNER") throw error;
+      // A channel must not pass to a subscriber, who would see the others. The device may not know that it is one.
+      const { group } = await this.#online(({ socket }) => socket.call("GetGroup", { groupId }));
+      if (group?.broadcast) throw error;
       const members = await this.#online(({ socket }) => listMembers(socket, groupId));
       const [successor] = members
         .filter((member) => member.userId !== userId)

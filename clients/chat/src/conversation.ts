@@ -146,7 +146,7 @@ export function createConversation(
     },
     unmute: () => tabs.run("mute", key, undefined, changeOptions(mustBeSent)),
     setDisappearAfter: (milliseconds) => tabs.run("setDisappearAfter", key, milliseconds || undefined),
-    updateGroup: async ({ title, adminsOnly }) => tabs.run("updateGroup", groupId(), { title, adminsOnly }),
+    updateGroup: async ({ title, adminsOnly, open }) => tabs.run("updateGroup", groupId(), { title, adminsOnly, open }),
     addMembers: async (userIds) => tabs.run("addMembers", groupId(), userIdsOf(userIds)),
     removeMembers: async (userIds) => tabs.run("removeMembers", groupId(), userIdsOf(userIds)),
     setRole: async (memberId, role) => tabs.run("setRole", groupId(), memberId, role),

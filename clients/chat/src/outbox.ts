@@ -228,20 +228,18 @@ export class Outbox {
     const { socket, model, userId, deviceId } = this.#session;
     const { id, conversation: key } = row;
     const message = { messageId: id, senderId: userId, senderDeviceId: deviceId, destination: destinationOf(key) };
-    const send = () => {
-      const requestReceipt = !model.conversation(key).channel;
-      return socket.call("SendMessage", {
+    const send = (requestReceipt: boolean) =>
+      socket.call("SendMessage", {
         message: { ...message, ...contentOf(row.body), ...(payload && { payload }), requestReceipt },
         ...sealed,
         keepHistory: true,
         copyToSender: key[0] === "u",
       });
-    };
-    const { header, acceptTime, duplicate } = await send().catch(async (error) => {
-      // An SDK without channels may have stored this one as a group.
+    const { header, acceptTime, duplicate } = await send(!model.conversation(key).channel).catch(async (error) => {
+      // The device may not have listed this channel yet, or an SDK without channels may have stored it as a group.
       ignoring("CHANNEL_UNSUPPORTED")(error);
       await loadGroup(this.#session, key);
-      return send();
+      return send(false);
     });
     model.live(() => model.confirm(row, deviceId, Number(header?.revision), millisOf(acceptTime) ?? row.time));
     if (duplicate || model.conversation(key).disappearAfter) this.#synchronizer.schedule();

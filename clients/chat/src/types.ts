@@ -343,8 +343,8 @@ export interface Conversation {
   setDisappearAfter(milliseconds: number | undefined): Promise<void>;
   /** Removes the messages for this user, on all their devices. */
   clear(): Promise<void>;
-  /** Changes a group's title, or whether only admins can send. Needs an admin. */
-  updateGroup(changes: { title?: string; adminsOnly?: boolean }): Promise<void>;
+  /** Changes a group's title, whether only admins can send, or whether any user can join a channel. Needs an admin. */
+  updateGroup(changes: { title?: string; adminsOnly?: boolean; open?: boolean }): Promise<void>;
   /** Adds users to a group. Needs an admin. */
   addMembers(userIds: readonly string[]): Promise<void>;
   /** Removes users from a group. Needs an admin. */

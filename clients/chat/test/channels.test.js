@@ -69,14 +69,27 @@ for (const role of ["MEMBER", "OWNER"]) {
   });
 }
 
-test("a subscriber's message fails without a call, also one with a file", async (t) => {
-  const { news, refused } = await setUp(t, "MEMBER");
+test("a subscriber's message fails", async (t) => {
+  const { news } = await setUp(t, "MEMBER");
   await news.send("hello");
-  await news.send({ file: new Blob(["photo"]) });
   await assert.rejects(news.sendSilent(bytes("x")), { reason: "NOT_ADMIN" });
   await settle();
-  assert.deepEqual(errors(news), ["NOT_ADMIN", "NOT_ADMIN"]);
-  assert.deepEqual(refused, []);
+  assert.deepEqual(errors(news), ["NOT_ADMIN"]);
+});
+
+test("a new admin posts before the device learns of the role", async (t) => {
+  const { gateway, news } = await setUp(t, "MEMBER");
+  gateway.handlers.SendMessage = (request) => gateway.accept(request);
+  await news.send("second");
+  await settle();
+  assert.deepEqual(statuses(news), ["sent", "sent"]);
+});
+
+test("a post reaches a channel that the device has not listed yet", async (t) => {
+  const { news } = await setUp(t);
+  await news.send("second");
+  await settle();
+  assert.deepEqual(statuses(news), ["sent", "sent"]);
 });
 
 test("a post waits in the outbox through a restart, and stays sent", async (t) => {
@@ -145,9 +158,29 @@ test("a joined channel is listed before the user's cell knows of it", async (t) 
   await assert.rejects(chat.createChannel({ title: "News", open: "no" }), { reason: "INVALID_ARGUMENT" });
 });
 
-test("the last owner does not pass a channel to a subscriber", async (t) => {
-  const { gateway, news } = await setUp(t, "OWNER");
-  gateway.handlers.RemoveGroupMembers = () => Promise.reject(refusal("LAST_OWNER"));
-  await assert.rejects(news.leave(), { reason: "LAST_OWNER" });
-  assert.deepEqual(gateway.requests("SetGroupMemberRole"), []);
+for (const [kind, role] of [["listed", "OWNER"], ["unlisted"]]) {
+  test(`the last owner passes no ${kind} channel to a subscriber`, async (t) => {
+    const { gateway, news } = await setUp(t, role);
+    gateway.handlers.RemoveGroupMembers = () => Promise.reject(refusal("LAST_OWNER"));
+    gateway.handlers.ListGroupMembers = () => ({ members: [{ userId: "bob", role: 1 }] });
+    await assert.rejects(news.leave(), { reason: "LAST_OWNER" });
+    assert.deepEqual(gateway.requests("SetGroupMemberRole"), []);
+  });
+}
+
+test("an admin closes a channel", async (t) => {
+  const { gateway, news } = await setUp(t, "ADMIN");
+  await news.updateGroup({ open: false });
+  const sent = gateway.requests("UpdateGroup").map(({ group, updateMask }) => [updateMask.paths, group.open]);
+  assert.deepEqual(sent, [[["open"], false]]);
+});
+
+test("the last owner of an ordinary group still passes it on", async (t) => {
+  const { gateway, news } = await setUp(t);
+  const promoted = () => gateway.requests("SetGroupMemberRole").map(({ userId }) => userId);
+  gateway.handlers.GetGroup = () => ({ group: { title: "Team" } });
+  gateway.handlers.ListGroupMembers = () => ({ members: [{ userId: "bob", role: 1 }] });
+  gateway.handlers.RemoveGroupMembers = () => (promoted().length ? {} : Promise.reject(refusal("LAST_OWNER")));
+  await news.leave();
+  assert.deepEqual(promoted(), ["bob"]);
 });
