@@ -192,9 +192,10 @@ def set_(
 
 @group.command("show", cls=Command)
 @click.argument("group_id", metavar="GROUP")
+@click.option("--no-members", is_flag=True, help="Omit the list of members, which is long in a channel.")
 @consistency_option
 @pass_settings
-def show_(settings: Settings, *, group_id: str, consistency: Consistency) -> None:
+def show_(settings: Settings, *, group_id: str, no_members: bool, consistency: Consistency) -> None:
     """Show a group and its members, ordered by ID.
 
     For a channel, also shows the posts that are being delivered; its subscribers see only the number of
@@ -208,9 +209,9 @@ def show_(settings: Settings, *, group_id: str, consistency: Consistency) -> Non
     with connect(settings) as client:
         found = client.groups.get(group_id, consistency=consistency)
         try:
-            members = list(client.groups.all_members(group_id, consistency=consistency))
+            members = [] if no_members else list(client.groups.all_members(group_id, consistency=consistency))
         except PermissionDenied as error:
-            if error.reason != "NOT_ADMIN":
+            if error.reason != "FORBIDDEN" or not found.group.broadcast:
                 raise
             members = []
     count, is_open = found.group.member_count, found.group.open
@@ -236,7 +237,7 @@ def show_(settings: Settings, *, group_id: str, consistency: Consistency) -> Non
         *([f"messages disappear after {duration_text(lifetime_s)}"] if lifetime_s else []),
         *([f"history  {describe(limits)}"] if limits.max_age_s or limits.max_messages else []),
         f"etag     {found.group.etag}",
-        Table(_MEMBERS, members),
+        *([Table(_MEMBERS, members)] if members else []),
     )
 
 

@@ -9,6 +9,7 @@ from datetime import UTC, datetime, timedelta
 import pytest
 
 from kvraft.machine import features
+from kvraft.rpc.users.groups import group_service
 from tests.unit.cli.served import Served, serving
 
 Run = Callable[..., str]
@@ -233,3 +234,19 @@ def test_a_channel_is_created_opened_joined_and_shown(run: Run) -> None:
     shown = run("group show news")
     assert "channel open, 2 members" in shown
     assert "pending revision" in shown
+
+
+def test_a_subscriber_is_shown_a_channel_without_members(run: Run, monkeypatch: pytest.MonkeyPatch) -> None:
+    run("group create news ann bob --broadcast")
+    monkeypatch.setattr(group_service, "_is_subscriber", lambda *_: True)
+    shown = run("group show news")
+    assert "channel closed, 2 members" in shown
+    assert "ann" not in shown.split()
+
+
+def test_a_channels_progress_is_shown_without_listing_its_members(run: Run) -> None:
+    run("group create news ann bob --broadcast")
+    run("msg send ann news hello --group")
+    shown = run("group show news --no-members")
+    assert "pending revision" in shown
+    assert "bob" not in shown
