@@ -512,6 +512,22 @@ def test_a_channel_is_created_followed_and_left(play: Play) -> None:
     play(story)
 
 
+def test_a_closed_channel_and_an_owners_departure_are_explained(play: Play) -> None:
+    async def story(scene: Scene) -> None:
+        name = f"news of {scene.ann}"
+        ann, bob = await asyncio.gather(scene.site.open(scene.ann), scene.site.open(scene.bob))
+        await ann.submit_channel(name, "Create")
+        await expect(ann.subtitle).to_have_text("1 subscriber")
+        await scene.client.groups.update(name, open=False)
+        await bob.submit_channel(name, "Follow")
+        await expect(bob.dialog.locator(".error")).to_have_text("Only an admin can add you to that channel.")
+        await ann.press("Details")
+        await ann.press("Leave channel")
+        await expect(ann.page.locator("#confirm")).to_contain_text("this deletes the channel")
+
+    play(story)
+
+
 @pytest.mark.needs("releases")
 def test_the_sdk_of_0_9_shows_a_channel_without_an_error(play: Play, tmp_path: Path) -> None:
     bundle = "kvraft/gateway/static/chat.js"

@@ -33,7 +33,7 @@ export function setUpDialogs(chat, navigate) {
   });
   onSubmit("#channel", async ({ channel }, button) => {
     const groupId = channelName(channel.value);
-    await (button.value === "create" ? chat.createChannel({ groupId, title: groupId, open: true }) : chat.joinChannel(groupId));
+    await (button.value === "create" ? chat.createChannel({ groupId, title: groupId, open: true }) : follow(chat, groupId));
     $("#channel").close();
     navigate({ groupId });
   });
@@ -44,6 +44,19 @@ export function setUpDialogs(chat, navigate) {
   };
   chat.account.subscribe(render);
   $("#settings").addEventListener("settled", render);
+}
+
+async function follow(chat, groupId) {
+  try {
+    await chat.joinChannel(groupId);
+  } catch (error) {
+    throw error.reason === "NOT_MEMBER" ? new Error("Only an admin can add you to that channel.") : error;
+  }
+}
+
+function leavingHint({ channel, role }) {
+  if (channel && role === "owner") return "If you are its only member, this deletes the channel and its posts.";
+  return channel?.open ? "You can follow it again." : "Only an admin can add you again.";
 }
 
 // Binds the details dialog to a conversation, until `signal` is aborted.
@@ -60,9 +73,8 @@ export function showDetails(chat, conversation, signal) {
     await conversation.addMembers(namesIn(members));
   });
   $("#leave").onclick = async () => {
-    const { channel } = conversation.state.get();
-    const hint = channel?.open ? "You can follow it again." : "Only an admin can add you again.";
-    if (await confirm(channel ? "Leave this channel?" : "Leave this group?", hint, "Leave"))
+    const state = conversation.state.get();
+    if (await confirm(state.channel ? "Leave this channel?" : "Leave this group?", leavingHint(state), "Leave"))
       await attempt(dialog, () => conversation.leave().then(() => dialog.close()));
   };
 
