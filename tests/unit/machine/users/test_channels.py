@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
@@ -12,6 +13,7 @@ from kvraft.machine.users.commands import COMMANDS
 from kvraft.machine.users.core import channel_rows, group_rows, keys, timers
 from kvraft.machine.users.groups import broadcasts
 from kvraft.machine.users.history import journal
+from kvraft.server.ops.metrics import METRICS
 from kvraft.v1 import admin_pb2, group_pb2, history_pb2, message_pb2
 from tests.unit.machine.users.history_store import GROUP
 from tests.unit.machine.users.test_synchronization import Store as SynchronizingStore
@@ -161,6 +163,25 @@ def test_the_backlog_has_a_limit(store: Store, monkeypatch: pytest.MonkeyPatch) 
     assert store.delete("ada", GROUP, "one") == Reason.CHANNEL_BUSY
     store.settle()
     assert store.delete("ada", GROUP, "one").deleted
+
+
+def test_the_metric_counts_the_pending_changes_of_all_channels(store: Store) -> None:
+    (metric,) = (each for each in METRICS if each.name == "kvraft_channel_pending_posts")
+
+    def pending() -> Any:
+        node = SimpleNamespace(state=store.state, clock_ms=store.machine.clock_ms)
+        return metric.read(SimpleNamespace(node=node))
+
+    other = {"group_id": "other", "broadcast": True}
+    store.do("create_group", group_pb2.CreateGroupRequest(group=other, owner_id="ada", member_ids=["bob"]))
+    assert pending() == 0
+    store.post("ada", GROUP, "one")
+    store.edit("ada", GROUP, "one", "edited")
+    assert pending() == 2
+    store.send(group_id="other")
+    assert pending() == 3
+    store.settle()
+    assert pending() == 0
 
 
 def test_notices_of_changes_do_not_pile_up(store: Store) -> None:
