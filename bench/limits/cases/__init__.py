@@ -4,6 +4,7 @@ keys           large values, many keys, and their watches
 leases         many leases and sessions, and their expiry
 queues         full queues, dead letters and scheduled messages
 groups         one large group, and a user in many
+channels       one large channel
 accounts       contacts, blocks, prekeys and settings
 history        long histories and many conversations
 media          many files, and many references to one
