@@ -17,6 +17,7 @@ from kvraft.api.shards import shard_of
 from kvraft.machine.shards import HOME
 from kvraft.node.cells.retry import Retries, for_client
 from kvraft.node.serving import Serving
+from kvraft.process.tasks import cancel_and_wait
 from kvraft.rpc.admission.redaction import is_leader_lookup
 from kvraft.rpc.admission.sending import send
 from kvraft.rpc.cells.proxy import Forwarded, Proxy
@@ -36,10 +37,9 @@ _UNARY_WRITES = (contact_pb2.UploadContactsRequest, message_pb2.LeaseMessagesReq
 class Router:
     """Routes the calls of one node."""
 
-    def __init__(self, node: Serving, headers: ResponseHeaders, *, reader_timeout_s: float) -> None:
+    def __init__(self, node: Serving, headers: ResponseHeaders) -> None:
         self.node = node
         self.proxy = Proxy(node, headers)
-        self.reader_timeout_s = reader_timeout_s
 
     def wrap(self, method: MethodDescriptor, behavior: Behavior) -> Behavior:
         """Returns the handler of an RPC, following its route. Raises NotRoutedError."""
@@ -183,9 +183,7 @@ class Forwarding:
             is_in_doubt = changes_state and self.has_begun and error.reason is Reason.NO_LEADER
             raise (error.in_doubt() if is_in_doubt else error) from None
         finally:
-            receiver.cancel()
-            sender.cancel()
-            await asyncio.gather(receiver, sender, return_exceptions=True)
+            await cancel_and_wait(receiver, sender)
 
     async def _receive(self, forwarded: Forwarded, is_wanted: asyncio.Event | None) -> Any:
         """Sends a stream's responses on, or returns the single response. Sets `is_wanted` when the other cell
@@ -198,7 +196,7 @@ class Forwarding:
                 is_wanted.set()
             elif self._method.server_streaming:
                 self.has_begun = True
-                await send(self._context, response, self._router.reader_timeout_s)
+                await send(self._context, response)
             else:
                 only = response
         return only

@@ -23,12 +23,12 @@ from kvraft.node.serving import Serving
 from kvraft.raft.configuration import NodeId
 from kvraft.raft.types import Index
 from kvraft.rpc.admission.calls import CALL
-from kvraft.rpc.admission.sending import READER_TIMEOUT_S, send
+from kvraft.rpc.admission.sending import send
 from kvraft.rpc.auth import open_nodes
 from kvraft.rpc.cells import upgrades
 from kvraft.rpc.cells.proxy import Proxy
 from kvraft.rpc.cells.tunneled import is_tunneled
-from kvraft.rpc.cluster.backups import send_backup
+from kvraft.rpc.cluster.backups import parts_of
 from kvraft.rpc.cluster.log_hash import hash_log
 from kvraft.rpc.cluster.member_requests import check_add, check_member_id, check_update
 from kvraft.rpc.cluster.usage import largest_owners
@@ -62,7 +62,6 @@ class ClusterServicer:
         open_proxies: open_nodes.OpenProxies | None = None,
         transport: str = "",
         is_compiled: bool = False,
-        reader_timeout_s: float = READER_TIMEOUT_S,
     ) -> None:
         self._node = node
         self._headers = headers
@@ -73,7 +72,6 @@ class ClusterServicer:
         self._transport = transport
         self._is_compiled = is_compiled
         self._address_book = address_book
-        self._reader_timeout_s = reader_timeout_s
         self._started_s = time.monotonic()
 
     async def Status(
@@ -116,7 +114,9 @@ class ClusterServicer:
         )
 
     async def Backup(self, request: backup_pb2.BackupRequest, context: Context) -> None:
-        await send_backup(self._node, self._log.identity, context, self._reader_timeout_s, request.partial_id)
+        async with contextlib.aclosing(parts_of(self._node, self._log.identity, request.partial_id)) as parts:
+            async for part in parts:
+                await send(context, part)
 
     async def ListLargestOwners(
         self, request: cluster_pb2.ListLargestOwnersRequest, context: Context
@@ -127,7 +127,7 @@ class ClusterServicer:
         async with contextlib.aclosing(scan) as responses:
             async for response in responses:
                 response.header.CopyFrom(self._header())
-                await send(context, response, self._reader_timeout_s)
+                await send(context, response)
 
     async def ScanState(self, _request: cluster_pb2.ScanStateRequest, context: Context) -> None:
         scan, total_bytes = Scan(), sum(self._node.status().bytes_by_kind.values())
@@ -135,13 +135,13 @@ class ClusterServicer:
         try:
             response = cluster_pb2.ScanStateResponse(header=self._header())
             while not response.done:
-                await send(context, response, self._reader_timeout_s)
+                await send(context, response)
                 await asyncio.wait((running,), timeout=PROGRESS_S)
                 response.done, response.scanned_rows = running.done(), scan.rows
                 response.progress = min(1, scan.size_bytes / (total_bytes or math.inf))
             await running
             response.progress = 1
-            await send(context, response, self._reader_timeout_s)
+            await send(context, response)
         finally:
             running.cancel()
 
