@@ -21,6 +21,8 @@ class ScanResults:
         self.own = NOT_SCANNED
         self.ruling: Ruling | None = None
         """The leader's last instructions to this node."""
+        self._is_ruling_shared = False
+        """False while `ruling` is this leader's own, and no majority has reported a mismatch."""
         self.reported: dict[NodeId, ScanResult] = {}
         """The followers' results, in the term that this node leads."""
 
@@ -28,6 +30,18 @@ class ScanResults:
         """Records the result of reading the whole state. A mismatch keeps its first index, or the other
         voters' scans could always be too old."""
         self.own = ScanResult(self.own.index if offset and self.own.offset else index, offset)
+
+    def note_ruling(self, ruling: Ruling | None) -> None:
+        """Records the leader's instructions. A follower gets SERVE only if others have a mismatch too."""
+        self.ruling = ruling
+        self._is_ruling_shared = not self._replica.leads or self._replica.raft.configuration.has_quorum(
+            self._affected
+        )
+
+    @property
+    def _affected(self) -> set[NodeId]:
+        """This leader, and the members that have reported a mismatch."""
+        return {self._replica.node_id, *(peer for peer, each in self._of_members.items() if each.offset)}
 
     @property
     def _of_members(self) -> dict[NodeId, ScanResult]:
@@ -45,14 +59,20 @@ class ScanResults:
 
     @property
     def is_accepted(self) -> bool:
-        """Whether this state has a mismatch, and is used nevertheless. Its copies then do not verify the
-        digest, or no erasure could complete and no follower catch up."""
+        """Whether this state has a mismatch, and is used nevertheless."""
         return bool(self.own.offset) and self.ruling is not None and self.ruling.verdict is Verdict.SERVE
+
+    @property
+    def is_shared(self) -> bool:
+        """Whether other voters have a mismatch too. A rewrite then does not verify the digest, or no erasure
+        could complete. A leader that serves only because the sound voters lag must not rewrite: that drops
+        the log, without which they cannot catch up."""
+        return self.is_accepted and self._is_ruling_shared
 
     @property
     def may_copy(self) -> bool:
         """Whether a copy of the state can succeed, as far as is known."""
-        return not self.own.offset or self.is_accepted
+        return not self.own.offset or self.is_shared
 
     @property
     def may_send_snapshot(self) -> bool:
@@ -62,7 +82,7 @@ class ScanResults:
             return True
         if any(not each.offset and each.index >= self.own.index for each in self._of_members.values()):
             return False  # that member is sound, although it may be too far behind to lead
-        affected = {self._replica.node_id, *(peer for peer, each in self._of_members.items() if each.offset)}
+        affected = self._affected
         return (
             self.is_accepted and len(affected) > 1 and self._replica.raft.configuration.has_quorum(affected)
         )

@@ -34,7 +34,7 @@ BY_FAULT = {
         "every mismatch is damage": _edit(Fence, "report", "isinstance(error, DigestMismatchError)", "False"),
         "a majority is suspended": _edit(mismatches, "verdict_on", "Verdict.SERVE", "Verdict.SUSPEND"),
         "a shared mismatch fails rewrites": _edit(
-            Maintenance, "flush_if_due", "self._replica.scan_results.is_accepted", "False"
+            Maintenance, "flush_if_due", "self._replica.scan_results.is_shared", "False"
         ),
     },
 }

@@ -241,8 +241,7 @@ class Simulation:
                 lease_reads.LeaseFaults(
                     self.world, self.recorder, self._stream("lease faults"), self._healed_us
                 )
-            # The checks of timers read every state throughout a run, so none may have lost a row.
-            if damage.has_damage(self._seed) and kind_of(self._seed) is not Kind.EXPIRY:
+            if damage.has_damage(self._seed):
                 damage.DamageFaults(self.world, self._stream("damage"), self._healed_us)
             if kind_of(self._seed) is Kind.KEYS:
                 add_floods(self.world, self._stream("floods"), self._healed_us)

@@ -141,7 +141,7 @@ class Maintenance:
         if due and not self._replica.is_amid_entry and not self._replica.damage:
             self.rewrite_if_due(now_ms)  # on a slow disk, no periodic check falls between two flushes
             if state.rewrite is not None:
-                state.rewrite.accepts_mismatch = self._replica.scan_results.is_accepted
+                state.rewrite.accepts_mismatch = self._replica.scan_results.is_shared
             self._flushed_ms, self.replay_s = now_ms, 0.0
             if state.freeze(trims_history=self._must_trim_history):
                 self._become(Phase.FLUSHING)
@@ -186,7 +186,7 @@ class Maintenance:
         retained_bytes = replica.settings.log_retained_bytes
         if self.room is not None:
             retained_bytes = min(retained_bytes, self.room.log_retained_bytes)
-            if replica.raft.standing is not Standing.MEMBER:
+            if replica.raft.standing is not Standing.MEMBER or not replica.scan_results.may_copy:
                 # It sends no snapshot, so a lagging voter may need all of its log.
                 retained_bytes = self.room.log_retained_bytes
         droppable = min(replica.store.flushed_index, replica.raft.compactable_index, self._followed_index)

@@ -105,7 +105,8 @@ class Fence:
 
     def _obey(self, ruling: Ruling | None) -> None:
         """Applies the leader's verdict. Without one, a node cannot know whether a majority would remain."""
-        self.scans.ruling, own = ruling, self.scans.own
+        self.scans.note_ruling(ruling)
+        own = self.scans.own
         verdict = Verdict.WAIT if ruling is None else ruling.verdict
         if not own.offset or verdict is Verdict.SERVE:
             if self.is_suspended:

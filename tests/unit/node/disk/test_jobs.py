@@ -268,3 +268,11 @@ def test_a_fenced_node_keeps_as_much_of_its_log_as_the_disk_allows(standing: Sta
     site.plan_compaction = lambda index, size_bytes: retained.append(size_bytes) or index
     site.run(5)
     assert (retained[-1] > 0) is (standing is Standing.DIVERGED)
+
+
+def test_a_node_that_alone_has_a_mismatch_keeps_as_much_of_its_log_as_the_disk_allows() -> None:
+    site, retained = Site(800, log_retained_bytes=0), []
+    site.scan_results.note(1, 7)
+    site.plan_compaction = lambda index, size_bytes: retained.append(size_bytes) or index
+    site.run(5)
+    assert retained[-1] > 0

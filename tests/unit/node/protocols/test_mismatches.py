@@ -118,6 +118,35 @@ def test_a_leader_with_a_mismatch_replaces_a_lagging_state_only_if_a_majority_ha
     assert bool(run.report.events["snapshot received"]) is is_shared
 
 
+def test_a_leader_that_alone_has_a_mismatch_keeps_the_log_that_a_sound_voter_needs() -> None:
+    """A rewrite would drop that log, and such a leader sends no snapshot."""
+    run = ProgressRun(1, is_idle=True, flush_interval_ms=100)
+    ending = Ending(run.world, random.Random(1))
+    leader, *lost = ending.voters[: ending.configuration.quorum]
+    lagging = ending.voters[ending.configuration.quorum :]
+    leader.replica.settings, leader.may_be_damaged = run.world.settings, True
+    ending.serve(run.hosts)
+    for host in lagging:
+        host.disk.is_hung = True
+    for _ in range(40):
+        ending.serve([leader])
+    for host in lost:
+        host.crash("for good")
+    run.wait(4)
+    leader.disk.generations[leader.disk.generation].append([(b"\xff a row outside the digest", b"")])
+    leader.find_damage(DigestMismatchError(leader.replica.state.applied.index, 7))
+    leader.replica.maintenance.want_rewrite()
+    run.wait(4)
+    assert leader.replica.scan_results.is_accepted
+    for host in lagging:
+        host.crash("of one")
+        host.disk.heal()
+        host.boot()
+    scan_on_request(ending)
+    ending.wait_until(lambda: leader.damage, "a sound voter catches up, and confirms the damage")
+    ending.check(without=[leader, *lost])
+
+
 @pytest.mark.parametrize(("lagging", "may_send"), [(SOUND, False), (SOUND_BEFORE, True)])
 def test_a_state_that_was_sound_after_the_mismatch_is_not_replaced(lagging, may_send) -> None:
     raft = SimpleNamespace(configuration=Configuration.of((1, 2, 3)), followers={2, 3})
