@@ -3,8 +3,8 @@
 Zero-filling 64 MiB would stall appends, so a *spare* file is kept ready. A compacted segment is recycled as
 the spare if there is none, because overwriting it needs no new disk space.
 
-Failures are not fatal, and are retried. Without a spare, the log fills the next file itself. A spare that is
-found at startup may be only partly zeroed, so it is deleted.
+Failures are not fatal: they are logged and retried. Without a spare, the log fills the next file itself. A
+spare that is found at startup may be only partly zeroed, so it is deleted.
 """
 
 from __future__ import annotations
@@ -15,6 +15,8 @@ from collections import deque
 from concurrent.futures import Future, ThreadPoolExecutor
 from pathlib import Path
 
+import structlog
+
 from kvraft.process.directories import fsync_directory
 from kvraft.storage.log.segment import Segment, fill_with_zeros
 
@@ -22,6 +24,8 @@ SPARE_NAME = "spare.tmp"
 NEXT_NAME = "next.tmp"
 RETRY_S = 1.0
 """The backoff after a failure. It uses a timer, because an idle log must also delete erased data."""
+
+_log = structlog.get_logger(__name__)
 
 
 class Spares:
@@ -141,10 +145,15 @@ class Spares:
                 wanted = self._wanted and not self._ready
             if wanted:
                 self._fill()
-            self.failure = None
         except OSError as error:
+            if self.failure is None or self.failure.errno != error.errno:
+                _log.warning("cannot preallocate or delete a log segment; retrying", error=str(error))
             self.failure = error
             self._schedule_retry()
+        else:
+            if self.failure is not None:
+                _log.info("log segments are preallocated and deleted again")
+            self.failure = None
 
     def _clear_retired(self) -> None:
         """Recycles or deletes the retired segments, oldest first."""

@@ -14,6 +14,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from structlog.testing import capture_logs
 
 from kvraft.storage.errors import ExhaustedError, StorageError
 from kvraft.storage.log import SegmentedLog, preallocation
@@ -216,6 +217,22 @@ def test_full_disk_fails_an_append_only_when_it_needs_a_new_segment(
     log = reopen(log, tmp_path)
     assert all_entries(log, 1, appended) == [entry(number) for number in range(1, appended + 1)]
     log.close()
+
+
+def test_a_lasting_failure_to_make_a_spare_is_logged_once_and_so_is_its_end(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    spares = preallocation.Spares(tmp_path, SEGMENT_BYTES)
+    with contextlib.closing(spares), capture_logs() as logs:
+        with monkeypatch.context() as patch:
+            patch.setattr(preallocation, "fill_with_zeros", failing(errno.ENOSPC))
+            for _ in range(3):
+                spares.prepare()
+                spares.wait()
+        spares.prepare()
+        spares.wait()
+    assert [each["log_level"] for each in logs] == ["warning", "info"]
+    assert "No space left" in logs[0]["error"]
 
 
 def test_failed_spare_segment_is_retried_automatically(
