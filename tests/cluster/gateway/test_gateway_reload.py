@@ -14,6 +14,7 @@ from pathlib import Path
 
 import grpc.aio
 import pytest
+import websockets
 from websockets.exceptions import InvalidStatus
 from websockets.sync.client import connect
 
@@ -101,12 +102,15 @@ def test_only_a_valid_policy_file_takes_effect_on_reload(cluster: LocalCluster, 
             assert gateway.ask("PUT", "/v1/keys/chat/b", "").status == status
 
 
+def hello(cluster: LocalCluster) -> Iterator[str]:
+    """Returns the first message of a device, with one fragment for each character."""
+    return iter(json.dumps({"hello": {"token": cluster.user_token("ann", device_id="phone")}}))
+
+
 @contextmanager
-def device(cluster: LocalCluster, gateway: Front, tls: ssl.SSLContext | None = None):
-    url = f"{'wss' if tls else 'ws'}://{gateway.address}/v1/device"
-    with connect(url, ssl=tls, proxy=None, open_timeout=PATIENCE_S) as socket:
-        hello = json.dumps({"hello": {"token": cluster.user_token("ann", device_id="phone")}})
-        socket.send(iter(hello))  # one fragment for each character
+def device(cluster: LocalCluster, gateway: Front):
+    with connect(f"ws://{gateway.address}/v1/device", proxy=None, open_timeout=PATIENCE_S) as socket:
+        socket.send(hello(cluster))
         assert "ready" in json.loads(socket.recv(PATIENCE_S))
         yield socket
 
@@ -117,22 +121,32 @@ def test_a_renewal_keeps_devices_unless_the_client_cas_change(cluster: LocalClus
     ca_file.write_bytes(caller.ca_file.read_bytes())
     tls = context_of(caller)
     flags = f"--tls-cert-file={own}/server.pem", f"--tls-key-file={own}/server-key.pem"
-    with (
-        secured_front(cluster, *flags, f"--tls-client-ca-file={ca_file}", tls=tls) as gateway,
-        device(cluster, gateway, tls) as socket,
-    ):
-        first = shown(gateway)
-        authorities.certify_node(1, HOSTS)
-        until(lambda: shown(gateway) != first, "the new certificate is used")
-        socket.send('{"ping": 1}')
-        assert "pong" in json.loads(socket.recv(PATIENCE_S))
 
-        other = Authorities.create(tmp_path / "other", "other").certify_caller("bob")
-        ca_file.write_bytes(other.ca_file.read_bytes())
-        while "close" not in (frame := json.loads(socket.recv(PATIENCE_S))):
-            pass
-        assert frame["close"]["reason"] == "SHUTTING_DOWN"
-        assert int(frame["close"]["retryAfterMs"]) > 0
+    async def story(gateway: Front) -> None:
+        # The blocking client uses its TLS session in two threads, so OpenSSL can fail or drop the request
+        # while it reads a session ticket.
+        url = f"wss://{gateway.address}/v1/device"
+        async with (
+            asyncio.timeout(2 * PATIENCE_S),
+            websockets.connect(url, ssl=tls, proxy=None, open_timeout=PATIENCE_S) as socket,
+        ):
+            await socket.send(hello(cluster))
+            assert "ready" in json.loads(await socket.recv())
+            first = shown(gateway)
+            authorities.certify_node(1, HOSTS)
+            await asyncio.to_thread(until, lambda: shown(gateway) != first, "the new certificate is used")
+            await socket.send('{"ping": 1}')
+            assert "pong" in json.loads(await socket.recv())
+
+            other = Authorities.create(tmp_path / "other", "other").certify_caller("bob")
+            ca_file.write_bytes(other.ca_file.read_bytes())
+            while "close" not in (frame := json.loads(await socket.recv())):
+                pass
+            assert frame["close"]["reason"] == "SHUTTING_DOWN"
+            assert int(frame["close"]["retryAfterMs"]) > 0
+
+    with secured_front(cluster, *flags, f"--tls-client-ca-file={ca_file}", tls=tls) as gateway:
+        asyncio.run(story(gateway))
         assert not gateway.is_there()
 
 
