@@ -56,11 +56,16 @@ func newError(reason Reason, code codes.Code, message string) *Error {
 
 // Error returns the message, reason and outcome.
 func (e *Error) Error() string {
-	message, outcome := e.Message, "nothing was applied"
+	// A node's message may already state the outcome.
+	message := e.Message
 	if e.MaybeApplied {
-		message, outcome = withoutOutcome(message), "it may have been applied, or may still be"
+		if message = withoutOutcome(message); !strings.Contains(message, "may have been applied") {
+			message += "; it may have been applied, or may still be"
+		}
+	} else if !strings.Contains(message, "nothing was applied") {
+		message += "; nothing was applied"
 	}
-	return fmt.Sprintf("kvraft: %s; %s [%s]", message, outcome, e.Reason)
+	return fmt.Sprintf("kvraft: %s [%s]", message, e.Reason)
 }
 
 // withoutOutcome removes a node's claim that nothing was applied, which covers only one attempt.

@@ -89,6 +89,24 @@ func TestErrorMatchesItsReasonAndContextError(t *testing.T) {
 	}
 }
 
+func TestErrorStatesItsOutcomeOnce(t *testing.T) {
+	for _, each := range []struct {
+		message      string
+		maybeApplied bool
+		want         string
+	}{
+		{"no user", false, "no user; nothing was applied"},
+		{"no user; nothing was applied; add one", false, "no user; nothing was applied; add one"},
+		{"no user; nothing was applied", true, "no user; it may have been applied, or may still be"},
+		{"lost; the write may have been applied", true, "lost; the write may have been applied"},
+	} {
+		err := &Error{Reason: NoLeader, Message: each.message, MaybeApplied: each.maybeApplied}
+		if err.Error() != "kvraft: "+each.want+" [NO_LEADER]" {
+			t.Error(err)
+		}
+	}
+}
+
 func TestEqualFailuresCompareEqual(t *testing.T) {
 	stale := func(devices string) Error {
 		metadata := map[string]string{"extra_devices": devices}

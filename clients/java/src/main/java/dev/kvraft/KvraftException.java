@@ -79,7 +79,10 @@ public final class KvraftException extends RuntimeException {
     @Override
     public String getMessage() {
         String outcome = maybeApplied ? "it may have been applied, or may still be" : "nothing was applied";
-        return "%s; %s [%s]".formatted(maybeApplied ? withoutOutcome(description()) : description(), outcome, reason);
+        String text = maybeApplied ? withoutOutcome(description()) : description();
+        // A node's message may already state the outcome.
+        boolean isStated = text.contains(maybeApplied ? "may have been applied" : outcome);
+        return "%s [%s]".formatted(isStated ? text : text + "; " + outcome, reason);
     }
 
     /** Removes a node's claim that nothing was applied, which covers only one attempt. */

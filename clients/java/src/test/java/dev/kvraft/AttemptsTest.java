@@ -55,6 +55,20 @@ class AttemptsTest {
     }
 
     @Test
+    void messageStatesItsOutcomeOnce() {
+        assertEquals("no user; nothing was applied [R]", message("no user", false));
+        assertEquals("no user; nothing was applied [R]", message("no user; nothing was applied", false));
+        assertEquals(
+                "no user; it may have been applied, or may still be [R]",
+                message("no user; nothing was applied", true));
+        assertEquals("the write may have been applied [R]", message("the write may have been applied", true));
+    }
+
+    private static String message(String description, boolean maybeApplied) {
+        return new KvraftException("R", Status.Code.ABORTED, description, maybeApplied).getMessage();
+    }
+
+    @Test
     void rejectionDoesNotSettleAnEarlierAttempt() throws IOException {
         Server node = Grpc.newServerBuilderForPort(0, InsecureServerCredentials.create())
                 .addService(new Kv())
