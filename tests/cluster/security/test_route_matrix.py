@@ -118,6 +118,7 @@ class Deployment:
             await EVENTS[event](self)
             await self.each(lambda row: row.check_service())
             await self.each(lambda row: row.check_admin_calls())
+            await self.each(lambda row: row.delete_role())
         finally:
             for row in self.rows:
                 row.disconnect()

@@ -74,6 +74,11 @@ class Row(ABC):
             self._admin.auth.update_role(self.user, grants)
             self._admin.auth.update_principal(self.user, [self.user])
 
+    def delete_role(self) -> None:
+        """The rows of all events together would exceed the limit of roles."""
+        if self.caller != END_USER:
+            self._admin.auth.delete_role(self.user)
+
     def log_in(self, lifetime_s: float = 3_600) -> None:
         self.disconnect()
         if self.caller != END_USER:
