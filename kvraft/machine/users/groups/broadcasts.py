@@ -30,6 +30,8 @@ from kvraft.v1.message_pb2 import Message
 
 STEP_READERS = 100
 """The rows of the roster that are handled between two tests of the budget."""
+COMMAND_WORK_MAX = 2_000
+"""What one command spends on a channel. One follows another, so every write may wait for this much work."""
 
 
 class _Broadcast:
@@ -113,7 +115,8 @@ def _continue(space: UserSpace, row_key: bytes) -> Iterator[int]:
     channel = channel_rows.find(space.state, group_id)
     channel.due_ms = 0  # the timer that fired is gone
     channel_rows.put(space, group_id, channel)
-    while channel.count and not space.is_spent:
+    work_max = min(space.work_max, space.work + COMMAND_WORK_MAX)
+    while channel.count and space.work < work_max:
         broadcast = _Broadcast(group_id, *next(channel_rows.broadcasts(space.state, group_id)))
         readers = _advance(space, broadcast, channel)
         if broadcast.stored.left:
