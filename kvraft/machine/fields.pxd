@@ -32,6 +32,9 @@ cdef enum:
     CommandList_commands=1
     ConnectDeviceResponse_results=3, ConnectDeviceResponse_deliveries=4
     ConnectDeviceResponse_Result_id=1, ConnectDeviceResponse_Result_response=2
+    Conversation_peer_id=1, Conversation_group_id=2, Conversation_last_entry=3, Conversation_unread_count=4
+    Conversation_read_revision=5, Conversation_unavailable=6, Conversation_settings=7
+    Conversation_delivered_revision=8
     ConversationChange_entries=8, ConversationChange_updated_entries=9
     Delivery_seq=1, Delivery_message=2, Delivery_accept_time=3, Delivery_revision=4, Delivery_attempt=5
     Delivery_redelivered=6, Delivery_expire_time=7, Delivery_unread=8, Delivery_ephemeral=9
@@ -45,6 +48,9 @@ cdef enum:
     Effect_Marker_after_revision=1, Effect_Marker_notifies=2, Effect_Marker_blocked_ids=3
     Effect_Marker_spans=4
     Event_kind=1, Event_kv=2, Event_previous=3
+    GetPresenceResponse_presences=2
+    GetPresenceResponse_Presence_user_id=1, GetPresenceResponse_Presence_online=2
+    GetPresenceResponse_Presence_last_seen_day=3, GetPresenceResponse_Presence_unavailable=4
     GetResponse_header=1, GetResponse_kv=2
     HistoryEntry_revision=1, HistoryEntry_message=2, HistoryEntry_accept_time=3, HistoryEntry_deleted=4
     IncrementCommand_key=1, IncrementCommand_delta=2, IncrementCommand_ttl_ms=3
@@ -52,6 +58,8 @@ cdef enum:
     KeyValue_key=1, KeyValue_value=2, KeyValue_create_revision=3, KeyValue_mod_revision=4, KeyValue_version=5
     KeyValue_lease_id=6, KeyValue_expire_time=7
     LeaseChangesResult_batches=1
+    ListConversationsResponse_conversations=2
+    ListHistoryResponse_entries=2
     LogEntry_index=1, LogEntry_term=2, LogEntry_kind=3, LogEntry_data=4
     MarkReadRequest_user_id=1, MarkReadRequest_peer_id=2, MarkReadRequest_group_id=3
     MarkReadRequest_through_revision=4, MarkReadRequest_device_id=5, MarkReadRequest_suppress_receipt=6
@@ -86,7 +94,8 @@ cdef enum:
     Unread_count=1, Unread_read_revision=2
     UserDataCommand_send_message=30, UserDataCommand_acknowledge_messages=31, UserDataCommand_mark_read=63
     UserDataResponse_send_message=30
-    WatchResponse_events=5
+    WatchPresenceResponse_presences=2
+    WatchResponse_watch_id=2, WatchResponse_events=5, WatchResponse_fragment=6
     WriteBatch_request_id=1, WriteBatch_commands=2
     WriteCommand_user_data=9
     WriteResult_revision=1, WriteResult_user_data=11

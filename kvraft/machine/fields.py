@@ -17,6 +17,7 @@ from kvraft.v1 import (
     kv_pb2,
     message_pb2,
     pipeline_pb2,
+    session_pb2,
     user_data_pb2,
 )
 
@@ -35,5 +36,5 @@ def _define(messages: Any, outer: str = "") -> None:
 
 
 _PUBLIC = (common_pb2, device_pb2, gateway_pb2, history_pb2, kv_pb2, message_pb2, pipeline_pb2, user_data_pb2)
-for _module in (*_PUBLIC, cell_pb2, command_pb2, raft_pb2, timestamp_pb2):
+for _module in (*_PUBLIC, session_pb2, cell_pb2, command_pb2, raft_pb2, timestamp_pb2):
     _define(_module.DESCRIPTOR.message_types_by_name)

@@ -20,6 +20,7 @@ from kvraft.transport import fields
 from kvraft.transport.connection import Connection
 from kvraft.transport.fields import Metadata, Pair, StatusError
 from kvraft.transport.interfaces import OnEnded
+from kvraft.transport.limits import SMALL_MESSAGE_BYTES
 from kvraft.transport.messages import EOF, Messages
 from kvraft.transport.nghttp2 import Fields, Stream
 from kvraft.transport.request_head import RequestHead
@@ -198,6 +199,13 @@ class ServerCall(Messages):
 
     def try_write(self, message: Any, at_once: bool = False) -> bool:
         return self._has_headers and super().try_write(message, at_once)
+
+    def try_queue(self, response: Any) -> bool:
+        """Like `write`, but returns False instead of waiting. The calls of a connection share one flush."""
+        if self._stream.is_finished or self._stream.unsent_bytes > SMALL_MESSAGE_BYTES:
+            return False
+        self._send(response)
+        return True
 
     async def send_initial_metadata(self, metadata: Metadata) -> None:
         self._send_headers(metadata)

@@ -81,6 +81,8 @@ class Events:
     watch: Watch
     first_revision: int
     batches: list[Batch]
+    size_bytes: int
+    """The size of the batches."""
 
     @property
     def watch_id(self) -> int:
@@ -564,8 +566,9 @@ class WatchStream:
         # The first live batch of a watch can overlap the last one of its pass.
         if isinstance(last, Events) and last.watch is watch and watch.position <= batch.revisions[0]:
             last.batches.append(batch)
+            last.size_bytes += batch.size_bytes
         else:
-            self.queue(Events(watch, watch.position, [batch]))
+            self.queue(Events(watch, watch.position, [batch], batch.size_bytes))
         if watch.position <= batch.revisions[0]:  # otherwise all matches may precede its start
             watch.is_quiet = False
         watch.position = batch.revisions[-1] + 1

@@ -35,9 +35,9 @@ async def send(context: Context, message: Message | bytes, timeout_s: float | No
 
 def try_send(context: Context, encoded: bytes) -> bool:
     """Sends a small response without a timer, unless that needs `send`: under backpressure or on grpcio."""
-    try_write = getattr(context, "try_write", None)
+    try_queue = getattr(context, "try_queue", None)
     is_plain = len(encoded) <= SMALL_RESPONSE_BYTES and not CALL.get().is_lapsed()
-    return is_plain and try_write is not None and try_write(encoded)
+    return is_plain and try_queue is not None and try_queue(encoded)
 
 
 def _only_closes(message: Message | bytes) -> bool:

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import AsyncGenerator, Callable, Iterator
-from contextlib import ExitStack, nullcontext
+from contextlib import ExitStack
 from itertools import takewhile
 from typing import NamedTuple
 from weakref import WeakValueDictionary
@@ -25,6 +25,7 @@ PROGRESS_INTERVAL_S = 10.0
 CACHED_BYTES_MAX = 1 << 10
 """A larger event is encoded for each watch, which costs little more than copying it."""
 SMALL_BYTES_MAX = 16 << 10
+"""A delivery up to this size needs no slot."""
 LARGE_RESPONSES_MAX = 16
 """Large responses in transit, on one connection and in total. One for each stream could exceed the node's
 limit on unread responses."""
@@ -32,7 +33,6 @@ READ_BYTES_PER_S = 512 << 10
 """A response that is read more slowly stops counting for its connection, whose other streams continue."""
 SHARED_SLOT_S = 0.02
 """After this long, it stops counting for the total, so that stalled clients do not hold up the others."""
-_NO_SLOT = nullcontext()
 
 Encode = Callable[[int, Change, bool], bytes]
 """Encodes a change of a revision as a response with only that event, with or without the previous row."""
@@ -68,6 +68,9 @@ class WatchResponses:
         self._shared_slots = asyncio.Semaphore(LARGE_RESPONSES_MAX)
         self._own_slots = WeakValueDictionary[str, asyncio.Semaphore]()
         """By connection."""
+        self._selection: object = None
+        self._selected: list[Page] = []
+        """The last result of `_shared_pages`, which `_selection` determines."""
 
     async def of(
         self, stream: WatchStream, ready: Wakeup, is_over: Callable[[], bool]
@@ -92,20 +95,19 @@ class WatchResponses:
                     await self.turns.take()
                     stream.notify_quiet()
                 delivery = stream.take()
-                if isinstance(delivery, Events):
-                    is_large = sum(batch.size_bytes for batch in delivery.batches) > SMALL_BYTES_MAX
+                if isinstance(delivery, Events) and delivery.size_bytes <= SMALL_BYTES_MAX:
+                    await self.turns.take()
+                    for _, revision, is_fragment, events in self._shared_pages(delivery):
+                        yield Page(delivery.watch_id, revision, is_fragment, events.copy())
+                elif isinstance(delivery, Events):
                     pages, has_more = self._pages(delivery), True
                     while has_more:
-                        with (
-                            await _take(own_slots) if is_large else _NO_SLOT as own,
-                            await _take(self._shared_slots) if is_large else _NO_SLOT as shared,
-                        ):
+                        with await _take(own_slots) as own, await _take(self._shared_slots) as shared:
                             await self.turns.take()
                             page, has_more = next(pages)
-                            if own is not None and shared is not None:
-                                read_s = sum(map(len, page.events)) / READ_BYTES_PER_S
-                                own.callback(loop.call_later(read_s, own.close).cancel)
-                                shared.callback(loop.call_later(SHARED_SLOT_S, shared.close).cancel)
+                            read_s = sum(map(len, page.events)) / READ_BYTES_PER_S
+                            own.callback(loop.call_later(read_s, own.close).cancel)
+                            shared.callback(loop.call_later(SHARED_SLOT_S, shared.close).cancel)
                             if page.events:
                                 yield page
                 elif delivery is not None:
@@ -117,6 +119,16 @@ class WatchResponses:
                     await ready.wait()
         finally:
             timer.cancel()
+
+    def _shared_pages(self, delivery: Events) -> list[Page]:
+        """Returns the pages of a small delivery. Consecutive watches of the same keys share the result."""
+        watch, batches = delivery.watch, delivery.batches
+        first_revision = max(delivery.first_revision, batches[0].revisions[0])
+        selection = batches, watch.ranges, watch.kinds, watch.order.previous, first_revision
+        if selection != self._selection:
+            self._selected = [page for page, _ in self._pages(delivery) if page.events]
+            self._selection = selection
+        return self._selected
 
     def _pages(self, delivery: Events) -> Iterator[tuple[Page, bool]]:
         """Yields each page, and whether another follows. The last may be empty."""

@@ -9,4 +9,5 @@ cpdef write_row(Writer writer, int number, bytes key, bytes row, bint has_value=
 cpdef bytes encode_page(bytes head, list rows, bint has_values)
 @cython.locals(row_key=bytes, row=bytes, before=bytes)
 cpdef bytes encode_event(revision, change, bint previous)
+cpdef bytes encode_watch_head(bytes header, watch_id, bint is_fragment)
 cpdef key_value(bytes key, record)

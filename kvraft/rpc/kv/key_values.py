@@ -49,6 +49,15 @@ def encode_event(revision: int, change: tuple[bytes, bytes | None, bytes | None]
     return writer.take()
 
 
+def encode_watch_head(header: bytes, watch_id: int, is_fragment: bool) -> bytes:
+    """Returns the fields of a WatchResponse that precede its events, given the field `header`."""
+    writer = Writer()
+    writer.fields(header)
+    writer.integer(fields.WatchResponse_watch_id, watch_id)
+    writer.integer(fields.WatchResponse_fragment, is_fragment)
+    return writer.take()
+
+
 def key_value(key: bytes, record: KvRecord) -> kv_pb2.KeyValue:
     """Returns a decoded row as an API message."""
     writer = Writer()

@@ -23,7 +23,7 @@ from kvraft.rpc.core.header import ResponseHeaders, header_field
 from kvraft.rpc.core.pacing import Wakeup
 from kvraft.rpc.core.rules import invalid
 from kvraft.rpc.core.watch_responses import PROGRESS_INTERVAL_S, Page, Response, WatchResponses
-from kvraft.rpc.kv.key_values import encode_event
+from kvraft.rpc.kv.key_values import encode_event, encode_watch_head
 from kvraft.rpc.kv.kv_requests import check_range
 from kvraft.v1 import kv_pb2
 
@@ -88,11 +88,10 @@ class WatchService:
 
     def _encoded(self, response: Response) -> bytes:
         header = header_field(self._headers.encoded(), response.revision)
+        if isinstance(response, Page):
+            return response.take(encode_watch_head(header, response.watch_id, response.is_fragment))
         message = kv_pb2.WatchResponse(watch_id=response.watch_id)
         match response:
-            case Page():
-                message.fragment = response.is_fragment
-                return response.take(header + message.SerializeToString())
             case Created():
                 message.created = True
             case Canceled():

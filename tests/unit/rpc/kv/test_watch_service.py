@@ -363,3 +363,24 @@ def test_idle_watches_get_requested_progress_notifications(service: Service) -> 
         await asyncio.wait((serving,))
 
     service.runner.run(story())
+
+
+def test_watches_of_the_same_keys_keep_their_own_options(service: Service) -> None:
+    async def story(stream: Stream) -> None:
+        await stream.put(b"key", b"one")
+        await stream.create(1)
+        await stream.create(2)
+        await stream.create(3, previous=True)
+        await stream.create(4, exclude=[PUT])
+        await stream.create(5)
+        await stream.put(b"key", b"two")
+        await stream.delete(b"key")
+        seen = {watch_id: [] for watch_id in range(1, 6)}
+        while sum(map(len, seen.values())) < 9:
+            response = await stream.read()
+            seen[response.watch_id] += [(each.kind, each.previous.value) for each in response.events]
+        assert seen[1] == seen[2] == seen[5] == [(PUT, b""), (DELETE, b"")]
+        assert seen[3] == [(PUT, b"one"), (DELETE, b"two")]
+        assert seen[4] == [(DELETE, b"")]
+
+    watching_story(service, story)
