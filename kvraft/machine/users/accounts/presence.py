@@ -2,13 +2,17 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterable, Set
 from typing import NamedTuple
 
+from kvraft.api import binary
+from kvraft.api.protowire import Writer
+from kvraft.api.shards import shard_of
 from kvraft.internal.v1 import row_pb2
+from kvraft.machine import fields
 from kvraft.machine.users.core import keys
-from kvraft.machine.users.core.rows import find_user
 from kvraft.storage.interfaces import StateReader
-from kvraft.v1 import settings_pb2
+from kvraft.v1.settings_pb2 import PRESENCE_VISIBILITY_CONTACTS, PRESENCE_VISIBILITY_NOBODY
 
 
 class Presence(NamedTuple):
@@ -21,27 +25,76 @@ class Presence(NamedTuple):
     never."""
 
 
-_HIDDEN = Presence(online=False)
+_HIDDEN, _ONLINE = Presence(online=False), Presence(online=True)
+_LOOKUPS_MAX = 2
+"""The sessions of more devices are found with a scan."""
+
+
+class _User:
+    """The fields of a user's row that presence depends on."""
+
+    __slots__ = ("device_ids", "has_blocks", "offline", "visibility")
+
+    def __init__(self, row: bytes) -> None:
+        user = row_pb2.UserRow.FromString(row)
+        self.device_ids = [each.device_id for each in user.devices]
+        self.has_blocks = user.blocked > 0
+        self.visibility = user.settings.presence_visibility
+        self.offline = Presence(False, user.last_seen_day_ms)
+
+
+_DECODED: dict[bytes, _User] = {}
 
 
 def presence(state: StateReader, user_id: str, viewer_id: str) -> Presence:
     """Returns a user's presence for a viewer. A hidden user looks the same as one who does not exist."""
-    found = find_user(state, user_id)
-    if found is None or not _is_visible(state, user_id, found[0], viewer_id):
+    row = state.get(keys.user_key(user_id))
+    if row is None:
         return _HIDDEN
-    for _ in state.scan(*keys.of_user_range(user_id, b"s")):
-        return Presence(online=True)
-    return Presence(online=False, last_seen_day_ms=found[0].last_seen_day_ms)
+    user = _DECODED.get(row) or binary.cached(_DECODED, row, _User(row))
+    if not _is_visible(state, user_id, user, viewer_id):
+        return _HIDDEN
+    return _ONLINE if _has_session(state, user_id, user) else user.offline
 
 
-def _is_visible(state: StateReader, user_id: str, user: row_pb2.UserRow, viewer_id: str) -> bool:
+def _is_visible(state: StateReader, user_id: str, user: _User, viewer_id: str) -> bool:
     """Returns whether a viewer may see a user's presence. A command that can change the result must add the
     user to `Touched.visibility`."""
     if viewer_id == user_id:
         return True
-    if state.get(keys.blocked_key(user_id, viewer_id)) is not None:
+    if user.has_blocks and state.get(keys.blocked_key(user_id, viewer_id)) is not None:
         return False
-    visibility = user.settings.presence_visibility
-    if visibility == settings_pb2.PRESENCE_VISIBILITY_CONTACTS:
+    if user.visibility == PRESENCE_VISIBILITY_CONTACTS:
         return state.get(keys.contact_key(user_id, viewer_id)) is not None
-    return visibility != settings_pb2.PRESENCE_VISIBILITY_NOBODY
+    return user.visibility != PRESENCE_VISIBILITY_NOBODY
+
+
+def _has_session(state: StateReader, user_id: str, user: _User) -> bool:
+    if len(user.device_ids) > _LOOKUPS_MAX:
+        return next(state.scan(*keys.of_user_range(user_id, b"s")), None) is not None
+    for device_id in user.device_ids:  # noqa: SIM110 - compiled functions cannot have generator expressions
+        if state.get(keys.session_key(user_id, device_id)) is not None:
+            return True
+    return False
+
+
+def write(writer: Writer, number: int, user_id: str, seen: Presence, is_unavailable: bool) -> None:
+    """Writes a user's entry of a response as the field `number`."""
+    is_online, last_seen_day_ms = seen
+    start = writer.begin(number)
+    writer.text(fields.GetPresenceResponse_Presence_user_id, user_id)
+    writer.integer(fields.GetPresenceResponse_Presence_online, is_online)
+    if last_seen_day_ms:
+        writer.timestamp(fields.GetPresenceResponse_Presence_last_seen_day, last_seen_day_ms)
+    writer.integer(fields.GetPresenceResponse_Presence_unavailable, is_unavailable)
+    writer.end(start)
+
+
+def encoded(user_ids: Iterable[str], viewer_id: str, state: StateReader, unavailable: Set[int]) -> bytes:
+    """Returns a GetPresenceResponse without its header. The users of `unavailable` shards are marked."""
+    writer = Writer()
+    for user_id in user_ids:
+        seen = presence(state, user_id, viewer_id)
+        is_unavailable = bool(unavailable) and shard_of(user_id) in unavailable
+        write(writer, fields.GetPresenceResponse_presences, user_id, seen, is_unavailable)
+    return writer.take()

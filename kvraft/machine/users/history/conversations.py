@@ -15,6 +15,7 @@ from kvraft.machine.users.history import (
     gaps,
     history_rows,
     reaction_reads,
+    reaction_rows,
     unread,
     versions,
 )
@@ -168,27 +169,41 @@ class Conversation:
 
     def summary(self) -> history_pb2.Conversation:
         """Returns the conversation as it is listed."""
-        reactions = reaction_reads.Viewer(self.state, self.place)
+        return history_pb2.Conversation.FromString(self.encoded_summary(False))
+
+    def encoded_summary(self, is_unavailable: bool) -> bytes:
+        """Like `summary`, without building a message."""
+        state, place, writer = self.state, self.place, Writer()
+        peer_id, group_id = conversation_rows.ids_of(place.name)
+        writer.text(fields.Conversation_peer_id, peer_id)
+        writer.text(fields.Conversation_group_id, group_id)
+        self._write_last_entry(writer)
+        writer.integer(fields.Conversation_unread_count, self.unread_count())
+        writer.integer(fields.Conversation_read_revision, self.view.read_revision)
+        writer.integer(fields.Conversation_unavailable, is_unavailable)
+        settings = conversation_rows.find(state, keys.owner_of_row(place.owner), peer_id, group_id)
+        if settings is not None:
+            writer.data(fields.Conversation_settings, settings.SerializeToString())
+        if delivered := state.get(place.prefix(DELIVERED)):
+            writer.integer(fields.Conversation_delivered_revision, int.from_bytes(delivered))
+        dropped = state.get(place.prefix(DROPPED))
+        # In a channel it would name subscribers to a sender who may no longer be an admin.
+        if dropped and not (group_id and channel_rows.is_channel(state, group_id)):
+            writer.fields(dropped)
+        return writer.take()
+
+    def _write_last_entry(self, writer: Writer) -> None:
+        has_reactions = self.state.get(reaction_rows.head_key(self.log_place)) is not None
         last = entries.find(self.state, self.log_place, self.view.last_revision)
         if last is None and self.log.vanished:
             last = self.last_entry(0, self.view.last_revision)
-        peer_id, group_id = conversation_rows.ids_of(self.place.name)
-        summary = history_pb2.Conversation(
-            peer_id=peer_id or None,
-            group_id=group_id or None,
-            last_entry=None if last is None else reactions.add_to(to_proto(self._as_seen(last))),
-            unread_count=self.unread_count(),
-            read_revision=self.view.read_revision,
-            delivered_revision=int.from_bytes(self.state.get(self.place.prefix(DELIVERED)) or b""),
-            settings=conversation_rows.find(
-                self.state, keys.owner_of_row(self.place.owner), peer_id, group_id
-            ),
-        )
-        dropped = self.state.get(self.place.prefix(DROPPED))
-        # In a channel it would name subscribers to a sender who may no longer be an admin.
-        if dropped and not (group_id and channel_rows.is_channel(self.state, group_id)):
-            summary.MergeFromString(dropped)
-        return summary
+        if last is None:
+            return
+        if has_reactions:
+            shown = reaction_reads.Viewer(self.state, self.place).add_to(to_proto(self._as_seen(last)))
+            writer.data(fields.Conversation_last_entry, shown.SerializeToString())
+        else:
+            _write_entry(writer, fields.Conversation_last_entry, self._as_seen(last))
 
 
 def find(state: StateReader, place: Place) -> Conversation | None:
@@ -292,9 +307,17 @@ def without_stored_counts(
 
 def to_proto(entry: Entry) -> history_pb2.HistoryEntry:
     """Converts an entry for a response, without its reactions (`reaction_reads`)."""
-    result = history_pb2.HistoryEntry()
-    fill_proto(entry, result)
-    return result
+    writer = Writer()
+    _write_fields(writer, entry)
+    return history_pb2.HistoryEntry.FromString(writer.take())
+
+
+def encoded_page(page: list[Entry]) -> bytes:
+    """Like `to_proto`, for the entries of a `ListHistoryResponse`."""
+    writer = Writer()
+    for entry in page:
+        _write_entry(writer, fields.ListHistoryResponse_entries, entry)
+    return writer.take()
 
 
 def encoded_change(changed: list[Entry], appended: set[int]) -> bytes:
@@ -302,22 +325,19 @@ def encoded_change(changed: list[Entry], appended: set[int]) -> bytes:
     writer = Writer()
     for entry in changed:
         is_new = entry.revision in appended
-        start = writer.begin(
-            fields.ConversationChange_entries if is_new else fields.ConversationChange_updated_entries
-        )
-        writer.integer(fields.HistoryEntry_revision, entry.revision)
-        writer.data(fields.HistoryEntry_message, entry.message)
-        writer.timestamp(fields.HistoryEntry_accept_time, entry.accept_ms)
-        writer.integer(fields.HistoryEntry_deleted, entry.kind == history_rows.DELETED)
-        writer.end(start)
+        number = fields.ConversationChange_entries if is_new else fields.ConversationChange_updated_entries
+        _write_entry(writer, number, entry)
     return writer.take()
 
 
-def fill_proto(entry: Entry, result: history_pb2.HistoryEntry) -> None:
-    """Like `to_proto`, into an empty message."""
-    result.revision = entry.revision
-    result.message.ParseFromString(entry.message)
-    accept_time = result.accept_time  # `FromMilliseconds` would take as long as all the rest
-    accept_time.seconds, accept_time.nanos = entry.accept_ms // 1_000, entry.accept_ms % 1_000 * 1_000_000
-    if entry.kind == history_rows.DELETED:
-        result.deleted = True
+def _write_entry(writer: Writer, number: int, entry: Entry) -> None:
+    start = writer.begin(number)
+    _write_fields(writer, entry)
+    writer.end(start)
+
+
+def _write_fields(writer: Writer, entry: Entry) -> None:
+    writer.integer(fields.HistoryEntry_revision, entry.revision)
+    writer.data(fields.HistoryEntry_message, entry.message)
+    writer.timestamp(fields.HistoryEntry_accept_time, entry.accept_ms)
+    writer.integer(fields.HistoryEntry_deleted, entry.kind == history_rows.DELETED)

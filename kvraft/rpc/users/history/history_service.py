@@ -12,8 +12,9 @@ from typing import NamedTuple
 
 from kvraft.api.errors import RequestError
 from kvraft.api.limits import DAY_MS, MEMBERS_MAX, PAGE_SIZE_MAX, USER_ID_BYTES_MAX
+from kvraft.api.protowire import Writer
 from kvraft.api.reasons import Reason
-from kvraft.machine import shards
+from kvraft.machine import fields, shards
 from kvraft.machine.machine import read_memory
 from kvraft.machine.users.core import group_rows, keys, pending_effects
 from kvraft.machine.users.history import (
@@ -96,11 +97,11 @@ class HistoryServicer(UserService):
         user_of(state, request.user_id)
         state = history_reads.Metered(with_pending(state))
         response = history_pb2.ListConversationsResponse(header=self._header())
-        size_bytes, last = 0, b""
+        writer, count, size_bytes, last = Writer(), 0, 0, b""
         views = conversations.by_activity(state, request.user_id, page.after)
         for examined, (position, place) in enumerate(islice(views, PAGE_SIZE_MAX + 1)):
             if (
-                len(response.conversations) == page.size
+                count == page.size
                 or size_bytes > PAGE_BYTES_MAX
                 or examined == PAGE_SIZE_MAX
                 or state.is_exhausted()
@@ -110,10 +111,10 @@ class HistoryServicer(UserService):
             last = position
             conversation, is_unavailable = _find(state, place, unavailable)
             if conversation is not None:
-                summary = conversation.summary()
-                summary.unavailable = is_unavailable
-                response.conversations.append(summary)
-                size_bytes += summary.ByteSize()
+                summary = conversation.encoded_summary(is_unavailable)
+                writer.data(fields.ListConversationsResponse_conversations, summary)
+                count, size_bytes = count + 1, size_bytes + len(summary)
+        response.MergeFromString(writer.take())
         return response
 
     async def GetConversation(
@@ -358,11 +359,10 @@ class HistoryServicer(UserService):
             last_of=lambda entry: entry.revision.to_bytes(_REVISION_BYTES),
         )
         response = history_pb2.ListHistoryResponse(header=header, next_page_token=token)
-        for entry in found:
-            if seen:
-                response.entries.append(seen[entry.revision])
-            else:
-                conversations.fill_proto(entry, response.entries.add())
+        if seen:
+            response.entries.extend(seen[entry.revision] for entry in found)
+        else:
+            response.MergeFromString(conversations.encoded_page(found))
         return response
 
     async def ListReactions(

@@ -16,7 +16,9 @@ from contextlib import closing, contextmanager, nullcontext
 from math import inf
 
 from kvraft.api import errors
-from kvraft.machine.users.accounts.presence import Presence, presence
+from kvraft.api.protowire import Writer
+from kvraft.machine import fields
+from kvraft.machine.users.accounts.presence import Presence, presence, write
 from kvraft.node.reads.read_turns import ReadTurns
 from kvraft.node.serving import Serving
 from kvraft.rpc.admission.sending import send
@@ -32,18 +34,6 @@ from kvraft.v1 import session_pb2
 IDLE_INTERVAL_S = 10.0
 _Entry = tuple[Presence, bool]
 """A user's presence, and whether their cell is unavailable."""
-
-
-def presence_message(
-    user_id: str, seen: Presence, is_unavailable: bool
-) -> session_pb2.GetPresenceResponse.Presence:
-    """Returns a user's entry in a response."""
-    message = session_pb2.GetPresenceResponse.Presence(
-        user_id=user_id, online=seen.online, unavailable=is_unavailable
-    )
-    if seen.last_seen_day_ms:
-        message.last_seen_day.FromMilliseconds(seen.last_seen_day_ms)
-    return message
 
 
 class PresenceWatch:
@@ -122,8 +112,7 @@ class PresenceWatch:
         remote: RemotePresence,
     ) -> session_pb2.WatchPresenceResponse:
         """Returns the entries that differ from `sent`, and updates it."""
-        state = self._node.state
-        response = session_pb2.WatchPresenceResponse(header=self._headers.at(self._node.revision))
+        state, writer = self._node.state, Writer()
         for user_id in user_ids:
             seen = remote.seen[user_id] if user_id in remote.seen else presence(state, user_id, viewer_id)
             if is_unavailable := user_id in remote.unavailable:
@@ -131,5 +120,7 @@ class PresenceWatch:
                 seen = sent[user_id][0] if user_id in sent else Presence(online=False)
             if seen is not None and sent.get(user_id) != (seen, is_unavailable):
                 sent[user_id] = seen, is_unavailable
-                response.presences.append(presence_message(user_id, seen, is_unavailable))
+                write(writer, fields.WatchPresenceResponse_presences, user_id, seen, is_unavailable)
+        response = session_pb2.WatchPresenceResponse(header=self._headers.at(self._node.revision))
+        response.MergeFromString(writer.take())
         return response

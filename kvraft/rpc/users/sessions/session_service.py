@@ -5,13 +5,13 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
+from functools import partial
 from itertools import takewhile
 
 from kvraft.api.errors import RequestError
 from kvraft.api.reasons import Reason
 from kvraft.api.shards import shard_of
-from kvraft.machine.users.accounts import sessions
-from kvraft.machine.users.accounts.presence import presence
+from kvraft.machine.users.accounts import presence, sessions
 from kvraft.machine.users.auth import revocations
 from kvraft.node.serving import Serving
 from kvraft.rpc.cells.lists import list_across_cells
@@ -19,7 +19,7 @@ from kvraft.rpc.cells.router import Router
 from kvraft.rpc.cells.tunneled import is_tunneled
 from kvraft.rpc.core.context import Context
 from kvraft.rpc.core.header import ResponseHeaders
-from kvraft.rpc.users.sessions.presence_watch import PresenceWatch, presence_message
+from kvraft.rpc.users.sessions.presence_watch import PresenceWatch
 from kvraft.rpc.users.sessions.session_requests import SessionPage, check_presence
 from kvraft.rpc.users.sessions.session_watch import SessionWatch
 from kvraft.rpc.users.user_service import UserService, user_of
@@ -117,15 +117,10 @@ class SessionServicer(UserService):
         """Returns the presence that the viewer may see. A user in an unavailable cell is marked as such."""
         check_presence(request)
         await self._fresh(request.consistency, request.min_revision)
-        entries = await self._read_available(
-            lambda state, unavailable: [
-                presence_message(
-                    each, presence(state, each, request.viewer_id), shard_of(each) in unavailable
-                )
-                for each in request.user_ids
-            ]
-        )
-        return session_pb2.GetPresenceResponse(header=self._header(), presences=entries)
+        entries = await self._read_available(partial(presence.encoded, request.user_ids, request.viewer_id))
+        response = session_pb2.GetPresenceResponse(header=self._header())
+        response.MergeFromString(entries)
+        return response
 
     async def WatchPresence(self, request: session_pb2.WatchPresenceRequest, context: Context) -> None:
         await self.presence.serve(request, context)

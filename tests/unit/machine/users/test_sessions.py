@@ -9,6 +9,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
+from kvraft.api.limits import DEVICES_MAX
 from kvraft.api.reasons import Reason
 from kvraft.internal.v1 import command_pb2
 from kvraft.machine import lease_commands
@@ -20,6 +21,7 @@ from kvraft.machine.users.core import keys
 from kvraft.machine.users.core.rows import find_device, find_user
 from kvraft.machine.users.core.space import SessionEnd
 from kvraft.v1 import session_pb2
+from kvraft.v1.contact_pb2 import BLOCK_SCOPE_DIRECT, BlockUserRequest
 from tests.unit.machine.users.user_store import START_MS, TTL_MS, UserStore
 
 Row = session_pb2.Session | SessionEnd | None
@@ -331,12 +333,22 @@ class TestPresence:
         epoch = open_(store, lease_id)
         if not is_online:
             close(store, epoch)
-        store.state.put(keys.blocked_key("alice", "eve"), b"", None)
+        store.do("block_user", BlockUserRequest(user_id="alice", blocked_id="eve", scope=BLOCK_SCOPE_DIRECT))
 
         assert presence(store.state, "alice", "eve") == Presence(online=False)
         assert presence(store.state, "alice", "bob") == (
             Presence(online=True) if is_online else Presence(False, TODAY_MS)
         )
+
+    @pytest.mark.parametrize("others", range(DEVICES_MAX))
+    def test_one_session_among_any_number_of_devices_counts(self, store: UserStore, others: int) -> None:
+        for number in range(others):
+            store.do(
+                "register_device", session_pb2.RegisterDeviceRequest(user_id="alice", device_id=f"d{number}")
+            )
+        assert not presence(store.state, "alice", "bob").online
+        open_(store, store.grant())
+        assert presence(store.state, "alice", "bob").online
 
     def test_an_unknown_user_is_offline(self, store: UserStore) -> None:
         assert presence(store.state, "nobody", "bob") == Presence(online=False)

@@ -14,9 +14,9 @@ from kvraft.api.reasons import Reason
 from kvraft.internal.v1.row_pb2 import RevocationRow
 from kvraft.machine.users.accounts.sessions import DAY_MS
 from kvraft.machine.users.auth import revocations
-from kvraft.machine.users.core import keys
 from kvraft.restore.repairs import Repairs
 from kvraft.v1 import client_pb2, common_pb2, lease_pb2, pipeline_pb2, session_pb2
+from kvraft.v1.contact_pb2 import BLOCK_SCOPE_DIRECT, BlockUserRequest
 from tests.unit.rpc.conftest import Failed, Service
 
 NOW_MS = 1_700_000_000_000
@@ -293,7 +293,8 @@ class TestPresence:
             open_(service, lease_id, user_id)
         revocation = session_pb2.RevokeSessionsRequest(user_id="away")
         service.call(service.session.RevokeSessions, revocation)
-        service.node.state.put(keys.blocked_key("blocks", "viewer"), b"", None)
+        block = BlockUserRequest(user_id="blocks", blocked_id="viewer", scope=BLOCK_SCOPE_DIRECT)
+        service.call(service.contact.BlockUser, block)
         asked = ["away", "nobody", "online", "blocks"]
 
         response = service.call(
