@@ -10,7 +10,6 @@ from __future__ import annotations
 
 import struct
 from collections.abc import Iterator, Sequence
-from copy import copy
 from operator import itemgetter
 from typing import NamedTuple
 
@@ -267,7 +266,8 @@ def with_update(
     before: contact_pb2.Contact, update: contact_pb2.ContactUpdate, level: int = features.LATEST
 ) -> contact_pb2.Contact:
     """Returns a copy of a contact with the fields that an update sets."""
-    contact = copy(before)
+    contact = contact_pb2.Contact()
+    contact.CopyFrom(before)  # `copy.copy` would pickle it
     copy_fields(update.contact, contact, update.update_mask.paths or _default_paths(update.contact, level))
     return contact
 
