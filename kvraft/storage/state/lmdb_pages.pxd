@@ -10,7 +10,7 @@ cdef class Pages:
         page=bytes,
         key=bytes,
         nodes=list,
-        keys=list,
+        previous=bytes,
         offset=Py_ssize_t,
         at=Py_ssize_t,
         size=Py_ssize_t,
@@ -19,3 +19,5 @@ cdef class Pages:
         upper=Py_ssize_t,
     )
     cdef list _nodes(self, tuple child, Py_ssize_t kind, bint is_free_list, Py_ssize_t flags)
+
+cdef Py_ssize_t _uint16(bytes page, Py_ssize_t at) except -1

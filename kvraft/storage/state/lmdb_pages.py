@@ -35,10 +35,7 @@ _PAGE = struct.Struct("<Q2xHHH")
 """`MDB_page`: its number, its type, and the bounds of the free space between node offsets and nodes."""
 _OVERFLOW_PAGE = struct.Struct("<Q2xHI")
 """The same header for a large value, with its number of pages."""
-_NODE = struct.Struct("<IHH")
-"""`MDB_node`: the value's size, flags and the key's size. In a branch, the first two are the child's
-number."""
-_NODE_BYTES = _NODE.size
+_NODE_BYTES = 8
 _BRANCH, _LEAF, _OVERFLOW = 1, 2, 4
 _IS_LARGE, _IS_TREE = 1, 2
 _INTEGER_KEYS, _DEPTH_MAX = 8, 32
@@ -121,11 +118,22 @@ class Pages:
         page = self._read(number, self._page_bytes)
         found, found_kind, lower, upper = _PAGE.unpack_from(page)
         nodes: list[_Node] = []
-        with contextlib.suppress(struct.error):
+        previous = None
+        with contextlib.suppress(struct.error, IndexError):
             for offset in struct.unpack_from(f"<{(lower - _PAGE.size) // 2}H", page, _PAGE.size):
-                size, node_flags, key_bytes = _NODE.unpack_from(page, offset)
+                # `MDB_node`: the value's size, flags and the key's size. In a branch, the first two are the
+                # child's number.
+                size = _uint16(page, offset) + (_uint16(page, offset + 2) << 16)
+                node_flags, key_bytes = _uint16(page, offset + 4), _uint16(page, offset + 6)
                 at = offset + _NODE_BYTES + key_bytes
                 key = page[offset + _NODE_BYTES : at]
+                if is_free_list:  # its keys are little-endian numbers
+                    key = key[::-1]
+                if nodes or kind != _BRANCH:  # LMDB ignores the first key of a branch
+                    is_in_order = key >= low if previous is None else key > previous
+                    if not is_in_order:
+                        break
+                    previous = key
                 if kind == _BRANCH:
                     nodes.append((key, page[offset : offset + 6]))
                     size = 0
@@ -137,14 +145,11 @@ class Pages:
                     nodes.append((key, (range(first, first + count), size)))
                     size = 8
                 upper += (_NODE_BYTES + key_bytes + size + 1) & ~1
-        if is_free_list:  # its keys are little-endian numbers
-            nodes = [(key[::-1], value) for key, value in nodes]
-        keys = [key for key, _ in nodes[kind == _BRANCH :]]  # LMDB ignores the first key of a branch
+        # A node that was skipped or not reached leaves the counts short.
         if (
             (found, found_kind, lower, upper) != (number, kind, _PAGE.size + 2 * len(nodes), self._page_bytes)
             or not nodes
-            or keys != sorted(set(keys))
-            or (keys and (keys[0] < low or (high is not None and keys[-1] >= high)))
+            or (previous is not None and high is not None and previous >= high)
         ):
             raise DamagedStateError(self._file, f"page {number} is invalid")
         return nodes
@@ -195,3 +200,8 @@ class Pages:
             offset, size_bytes = run.start * self._page_bytes, len(run) * self._page_bytes
             with contextlib.suppress(OSError, OverflowError):  # only a hint
                 os.posix_fadvise(self._descriptor, offset, size_bytes, os.POSIX_FADV_WILLNEED)
+
+
+def _uint16(page: bytes, at: int) -> int:
+    """Reads a little-endian number. Compiled, this is much faster than `struct`. Raises IndexError."""
+    return page[at] + (page[at + 1] << 8)
