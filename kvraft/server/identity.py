@@ -17,9 +17,6 @@ from kvraft.storage.log import SegmentedLog
 
 logger = structlog.get_logger(__name__)
 
-_FIRST_SEGMENT_BYTES = 4 << 20
-"""A new node writes and reads its first segment before it serves. It prepares the next in the background."""
-
 DELETE_DATA = "delete that directory (in Kubernetes, the pod's volume claim) and start this node again"
 
 
@@ -51,8 +48,7 @@ def create_log(directory: DataDirectory, identity: Identity, config: ServerConfi
     """Makes the log of a new node, which holds its identity."""
     logger.info("new data directory", path=str(directory.path), cluster_id=f"{identity.cluster_id:016x}")
     directory.record_cell(config.cell)
-    size_bytes = min(config.segment_bytes, _FIRST_SEGMENT_BYTES)
-    SegmentedLog.initialize(directory.log_directory, identity, segment_bytes=size_bytes)
+    SegmentedLog.initialize(directory.log_directory, identity, segment_bytes=config.segment_bytes)
 
 
 def open_log(directory: DataDirectory, config: ServerConfig) -> SegmentedLog:
