@@ -31,7 +31,7 @@ from kvraft.proxy.auth_check import AuthCheck
 from kvraft.proxy.backend import Backend, auth_disabled
 from kvraft.tls.credentials import PortCredentials
 from kvraft.tls.renewal import POLL_INTERVAL_S, renew
-from kvraft.transport.limits import Limits
+from kvraft.transport.limits import CLIENT_KEEPALIVE_TIMEOUT_S, Limits
 from kvraft.wire.servers import listen, method_handler, server
 from kvraft.wire.status import unexpected
 
@@ -86,6 +86,7 @@ class EtcdServer:
                 message_bytes_max=CLIENT_MESSAGE_BYTES_MAX,
                 sent_bytes_max=2 * limits.RESPONSE_BYTES_MAX,  # the handlers enforce the limit, with a reason
                 connections_max=connections_max,
+                keepalive_timeout_s=CLIENT_KEEPALIVE_TIMEOUT_S,
             )
         )
         served: list[grpc.GenericRpcHandler] = []
