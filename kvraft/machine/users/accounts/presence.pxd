@@ -11,7 +11,6 @@ cdef Py_ssize_t _LOOKUPS_MAX
 @cython.final
 cdef class _User:
     cdef list device_ids
-    cdef bint has_blocks
     cdef object offline, visibility
 
 @cython.locals(user=_User)

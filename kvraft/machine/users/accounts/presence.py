@@ -33,12 +33,11 @@ _LOOKUPS_MAX = 2
 class _User:
     """The fields of a user's row that presence depends on."""
 
-    __slots__ = ("device_ids", "has_blocks", "offline", "visibility")
+    __slots__ = ("device_ids", "offline", "visibility")
 
     def __init__(self, row: bytes) -> None:
         user = row_pb2.UserRow.FromString(row)
         self.device_ids = [each.device_id for each in user.devices]
-        self.has_blocks = user.blocked > 0
         self.visibility = user.settings.presence_visibility
         self.offline = Presence(False, user.last_seen_day_ms)
 
@@ -62,7 +61,7 @@ def _is_visible(state: StateReader, user_id: str, user: _User, viewer_id: str) -
     user to `Touched.visibility`."""
     if viewer_id == user_id:
         return True
-    if user.has_blocks and state.get(keys.blocked_key(user_id, viewer_id)) is not None:
+    if state.get(keys.blocked_key(user_id, viewer_id)) is not None:
         return False
     if user.visibility == PRESENCE_VISIBILITY_CONTACTS:
         return state.get(keys.contact_key(user_id, viewer_id)) is not None
