@@ -30,6 +30,8 @@ from kvraft.v1 import media_pb2
 CHUNK_BYTES = 256 << 10
 _JOIN_S = 0.05
 """Pieces that arrive this soon after a write are joined into a whole chunk."""
+_UNJOINED_BYTES = 64 << 10
+"""The start of each burst is not joined. The node requires this much progress, and the rest may wait long."""
 _ADMISSION_S = 12.0
 """A node may queue an upload for 10 s."""
 _DISCARD_S, _DISCARD_GAP_S = 30.0, 2.0
@@ -141,13 +143,16 @@ async def _send(call: Call, request: Request, first: media_pb2.UploadMediaReques
     # Small pieces are joined, but a slow sender's progress must reach the node, and all of a resumable one's.
     size_bytes, joined_bytes = (MEDIA_BYTES_MAX, 1) if first.action else (first.size_bytes, CHUNK_BYTES // 16)
     join_s, clock = 0 if first.action else _JOIN_S, asyncio.get_running_loop().time
-    pending, written_s = bytearray(), clock()
+    pending, written_s, burst_bytes = bytearray(), clock(), 0
     while size_bytes >= 0 and not request.scope.get(_BODY_READ):
         event = await request.receive()
         request.scope[_BODY_READ] = not event.get("more_body")
         pending += event.get("body", b"")
         size_bytes -= len(event.get("body", b""))
-        while len(pending) >= (CHUNK_BYTES if clock() < written_s + join_s else joined_bytes):
+        if clock() >= written_s + join_s:
+            burst_bytes = 0
+        while len(pending) >= (CHUNK_BYTES if join_s and burst_bytes >= _UNJOINED_BYTES else joined_bytes):
+            burst_bytes += len(pending)
             await _write(call, pending)
             written_s = clock()
     if pending:
