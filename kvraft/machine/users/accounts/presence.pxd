@@ -18,4 +18,4 @@ cpdef presence(state, str user_id, str viewer_id)
 cdef bint _is_visible(state, str user_id, _User user, str viewer_id) except -1
 cdef bint _has_session(state, str user_id, _User user) except -1
 cpdef write(Writer writer, int number, str user_id, seen, bint is_unavailable)
-cpdef bytes encoded(user_ids, str viewer_id, state, unavailable)
+cpdef bytes encoded(state, user_ids, str viewer_id, unavailable_ids)

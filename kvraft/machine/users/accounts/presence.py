@@ -7,7 +7,6 @@ from typing import NamedTuple
 
 from kvraft.api import binary
 from kvraft.api.protowire import Writer
-from kvraft.api.shards import shard_of
 from kvraft.internal.v1 import row_pb2
 from kvraft.machine import fields
 from kvraft.machine.users.core import keys
@@ -89,11 +88,10 @@ def write(writer: Writer, number: int, user_id: str, seen: Presence, is_unavaila
     writer.end(start)
 
 
-def encoded(user_ids: Iterable[str], viewer_id: str, state: StateReader, unavailable: Set[int]) -> bytes:
-    """Returns a GetPresenceResponse without its header. The users of `unavailable` shards are marked."""
+def encoded(state: StateReader, user_ids: Iterable[str], viewer_id: str, unavailable_ids: Set[str]) -> bytes:
+    """Returns a GetPresenceResponse without its header."""
     writer = Writer()
     for user_id in user_ids:
         seen = presence(state, user_id, viewer_id)
-        is_unavailable = bool(unavailable) and shard_of(user_id) in unavailable
-        write(writer, fields.GetPresenceResponse_presences, user_id, seen, is_unavailable)
+        write(writer, fields.GetPresenceResponse_presences, user_id, seen, user_id in unavailable_ids)
     return writer.take()

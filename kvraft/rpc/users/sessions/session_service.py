@@ -4,7 +4,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Set
 from functools import partial
 from itertools import takewhile
 
@@ -117,7 +117,7 @@ class SessionServicer(UserService):
         """Returns the presence that the viewer may see. A user in an unavailable cell is marked as such."""
         check_presence(request)
         await self._fresh(request.consistency, request.min_revision)
-        entries = await self._read_available(partial(presence.encoded, request.user_ids, request.viewer_id))
+        entries = await self._read_available(partial(_presences, request))
         response = session_pb2.GetPresenceResponse(header=self._header())
         response.MergeFromString(entries)
         return response
@@ -127,6 +127,11 @@ class SessionServicer(UserService):
 
     async def WatchSessions(self, request: session_pb2.WatchSessionsRequest, context: Context) -> None:
         await self._watch.serve(request, context)
+
+
+def _presences(request: session_pb2.GetPresenceRequest, state: StateReader, unavailable: Set[int]) -> bytes:
+    marked = {each for each in request.user_ids if shard_of(each) in unavailable} if unavailable else set()
+    return presence.encoded(state, request.user_ids, request.viewer_id, marked)
 
 
 def _sessions(state: StateReader, page: SessionPage) -> Iterator[session_pb2.Session]:
