@@ -37,11 +37,16 @@ async def check(m: Messenger, casts: Sequence[Cast]) -> None:
     for c in casts:
         assert await _files(c) == {*KEPT, *EXPIRING}
     await m.start(m.time_s() + 33 * DAY_S)
-    await m.settle()  # until then, the cells may not have reconnected
+
+    async def is_served() -> bool:
+        """A restarted cell is unavailable until it has reached the others."""
+        responses = [await m.call("Media.ListMedia", {"user_id": u}) for c in casts for u in (c.ann, c.bob)]
+        return {"error": "UNAVAILABLE"} not in responses
 
     async def have_expired() -> bool:
         return all([await _files(c) == set(KEPT) for c in casts])
 
+    await eventually(is_served, "the cells serve again")
     await eventually(have_expired, "only the files of the expired messages are deleted")
     for c in casts:
         for media_id in KEPT:
