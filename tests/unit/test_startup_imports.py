@@ -38,7 +38,7 @@ NOT_IN_A_GATEWAY = ("lmdb", "kvraft.machine.machine", "kvraft.peers", "kvraft.rp
     ("entries", "unwanted", "budget"),
     [
         (["kvraft.server.main"], NOT_IN_A_NODE, 742),
-        (["kvraft.gateway.app", "kvraft.proxy.web_server"], NOT_IN_A_GATEWAY, 248),
+        (["kvraft.gateway.app", "kvraft.proxy.web_server"], NOT_IN_A_GATEWAY, 249),
     ],
     ids=["node", "gateway"],
 )

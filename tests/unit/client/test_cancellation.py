@@ -96,17 +96,22 @@ def tasks_of_the_library() -> set[asyncio.Task[object]]:
     return {task for task in asyncio.all_tasks() if task.get_name().startswith(("kvraft", "lease"))}
 
 
+async def lease_ids(client: Client) -> set[int]:
+    page = await client.lease.list(page_size=1_000)
+    assert not page.next_page_token
+    return {lease.lease_id for lease in page.leases}
+
+
 async def check(method: Found, served: OneNode, other: Client) -> None:
     await prepare(other)
-    leases = {lease.lease_id for lease in (await other.lease.list()).leases}
+    leases = await lease_ids(other)
     tasks = tasks_of_the_library()
     client = Client(served.endpoints)
     assert await cancel_everywhere(method, client, served.endpoints), f"{method} waits for nothing"
     await client.close()
     assert tasks_of_the_library() <= tasks, f"{method} left a task behind"
     if method.name not in ("grant", "open"):
-        held = {lease.lease_id for lease in (await other.lease.list()).leases}
-        assert held <= leases, f"{method} left a lease behind"
+        assert await lease_ids(other) <= leases, f"{method} left a lease behind"
         assert (await other.kv.count(KeyRange.prefix(b"kvraft/"))).count == 0, f"{method} left a key behind"
 
 
