@@ -11,7 +11,6 @@ from grpc_health.v1.health import aio as health_aio
 
 from kvraft.media.settings import MediaSettings
 from kvraft.node.serving import Serving
-from kvraft.rpc.admission import sending
 from kvraft.rpc.admission.auditing import Auditor
 from kvraft.rpc.admission.gate import Gate
 from kvraft.rpc.auth.auth_service import AuthServicer
@@ -81,10 +80,10 @@ class ClientPort:
         writes, write_quota = Writes(node, headers), self.authority.write_quota
         self.media = MediaServicer(node, headers, media or MediaSettings())
         servicers: dict[str, object] = {
-            "KvService": KvServicer(node, headers, router, reader_timeout_s=sending.READER_TIMEOUT_S),
+            "KvService": KvServicer(node, headers, router),
             "ClientService": ClientServicer(node, headers),
             "PipelineService": PipelineServicer(node, headers, self.gate),
-            "LeaseService": LeaseServicer(node, headers, reader_timeout_s=sending.READER_TIMEOUT_S),
+            "LeaseService": LeaseServicer(node, headers),
             "SessionService": SessionServicer(node, headers, router),
             "PrekeyService": PrekeyServicer(node, headers),
             "ContactService": ContactServicer(node, headers, writes),

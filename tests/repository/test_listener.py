@@ -63,7 +63,8 @@ def test_a_connection_that_arrives_while_a_server_stops_is_closed(iterations):
         for _ in range(iterations):
             await asyncio.sleep(0)
         server.close()
-        await asyncio.sleep(0.01)
+        for _ in range(5):  # the iterations in which an accepted connection is opened and closed
+            await asyncio.sleep(0)
 
     with socket.socket() as client:
         asyncio.run(story())

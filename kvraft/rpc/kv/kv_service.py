@@ -41,13 +41,10 @@ many deleted rows."""
 class KvServicer:
     """Serves the key-value space of one node."""
 
-    def __init__(
-        self, node: Serving, headers: ResponseHeaders, router: Router, *, reader_timeout_s: float
-    ) -> None:
+    def __init__(self, node: Serving, headers: ResponseHeaders, router: Router) -> None:
         self._node = node
         self._headers = headers
-        self._reader_timeout_s = reader_timeout_s
-        self._watches = WatchService(node, headers, reader_timeout_s=reader_timeout_s)
+        self._watches = WatchService(node, headers)
         self._owned = OwnedKeyPages(node, headers, router)
 
     async def Get(self, request: kv_pb2.GetRequest, _context: Context) -> kv_pb2.GetResponse:
@@ -153,7 +150,7 @@ class KvServicer:
                 if page or (is_first and is_last):  # an empty one has the revision in its header
                     response = encode_page(head, page, not request.keys_only)
                     page.clear()  # the client may be slow to read
-                    await send(context, response, self._reader_timeout_s)
+                    await send(context, response)
                     is_first = False
                 if is_last:
                     return

@@ -32,10 +32,9 @@ KEYS_BYTES_MAX = 3 << 20
 class LeaseServicer:
     """Serves the leases of one node."""
 
-    def __init__(self, node: Serving, headers: ResponseHeaders, *, reader_timeout_s: float) -> None:
+    def __init__(self, node: Serving, headers: ResponseHeaders) -> None:
         self._node = node
         self._headers = headers
-        self._reader_timeout_s = reader_timeout_s
         self._renewals = Renewals(node)
 
     # --- renewals -----------------------------------------------------------------------------
@@ -64,7 +63,7 @@ class LeaseServicer:
                 for lease_id, ttl_ms in zip(request.lease_ids, ttls_ms, strict=True)
             ]
             response = lease_pb2.KeepAliveLeasesResponse(header=self._headers.at(revision), renewals=renewals)
-            await send(context, response, self._reader_timeout_s)
+            await send(context, response)
 
     async def _renew(self, lease_ids: Sequence[int]) -> tuple[int, list[int]]:
         """Like `Renewals.renew`, but reports another principal's lease as missing. Ownership is checked here

@@ -16,8 +16,7 @@ from kvraft.machine import keys
 from kvraft.node.reads.read_turns import ReadTurns
 from kvraft.node.serving import Serving
 from kvraft.node.watches.watching import Canceled, Created, WatchOrder, WatchStream
-from kvraft.rpc.admission import policy
-from kvraft.rpc.admission.sending import send, try_send
+from kvraft.rpc.admission import policy, sending
 from kvraft.rpc.core.context import Context
 from kvraft.rpc.core.header import ResponseHeaders, header_field
 from kvraft.rpc.core.pacing import Wakeup
@@ -32,17 +31,10 @@ class WatchService:
     """Serves the watches of one node."""
 
     def __init__(
-        self,
-        node: Serving,
-        headers: ResponseHeaders,
-        *,
-        reader_timeout_s: float,
-        progress_interval_s: float = PROGRESS_INTERVAL_S,
+        self, node: Serving, headers: ResponseHeaders, *, progress_interval_s: float = PROGRESS_INTERVAL_S
     ) -> None:
-        """A stream whose client reads nothing for `reader_timeout_s` ends with SLOW_CONSUMER."""
         self._node = node
         self._headers = headers
-        self._reader_timeout_s = reader_timeout_s
         self._responses = WatchResponses(encode_event, ReadTurns(node.cells.now_s), progress_interval_s)
 
     async def serve(self, requests: AsyncIterator[kv_pb2.WatchRequest], context: Context) -> None:
@@ -72,17 +64,17 @@ class WatchService:
     async def _send(self, context: Context, response: bytes, stream: WatchStream) -> None:
         """Sends a response. After one timeout the watches are canceled, and the client has as long again to
         read that notice, which has the revision to resume from."""
-        if try_send(context, response):
+        if sending.try_send(context, response):
             return
         slow = asyncio.get_running_loop().call_later(
-            self._reader_timeout_s,
+            sending.READER_TIMEOUT_S,
             stream.end,
             Reason.SLOW_CONSUMER,
-            f"the client did not read the stream for {self._reader_timeout_s:.0f} s; restart "
+            f"the client did not read the stream for {sending.READER_TIMEOUT_S:.0f} s; restart "
             "the watch from `resume_revision` and read events promptly",
         )
         try:
-            await send(context, response, 2 * self._reader_timeout_s)
+            await sending.send(context, response, 2 * sending.READER_TIMEOUT_S)
         finally:
             slow.cancel()
 

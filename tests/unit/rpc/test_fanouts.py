@@ -52,7 +52,7 @@ class Clients:
         node.cells.now_s = lambda: self.calls * TURN_S / TURN_CALLS
         node.cells.read_turns = ReadTurns(node.cells.now_s)
         self.headers = ResponseHeaders(node, 1)
-        self.watches = WatchService(node, self.headers, reader_timeout_s=60)
+        self.watches = WatchService(node, self.headers)
         self.responses: list[bytes] = []
         self.tasks: list[asyncio.Task[Any]] = []
         self.may_read = asyncio.Event()

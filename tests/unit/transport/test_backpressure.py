@@ -83,14 +83,15 @@ async def test_a_full_socket_stops_the_handler_despite_a_large_window():
         assert (response.code, len(response.data)) == (StatusCode.OK, 2_000 * 1_005)
 
 
-async def test_try_write_refuses_under_backpressure():
+@pytest.mark.parametrize("method", ["try_write", "try_queue"])
+async def test_a_write_that_cannot_wait_refuses_under_backpressure(method):
     async with serving() as port:
 
         @port.method
         async def direct(requests, context):
             await context.send_initial_metadata(())
             context.set_trailing_metadata(
-                [("sent", str(sum(context.try_write(bytes(995)) for _ in range(99))))]
+                [("sent", str(sum(getattr(context, method)(bytes(995)) for _ in range(99))))]
             )
 
         peer = await port.peer(window_bytes=0)

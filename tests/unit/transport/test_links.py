@@ -10,6 +10,8 @@ from structlog.testing import capture_logs
 
 from kvraft.config import reader
 from kvraft.config.settings import ServerConfig
+from kvraft.etcd.server import EtcdServer
+from kvraft.proxy.backend import Backend
 from kvraft.server.preflight import client_limits
 from kvraft.transport.channel import Channel
 from kvraft.transport.limits import SMALL_MESSAGE_BYTES
@@ -157,9 +159,12 @@ async def test_output_after_the_ping_does_not_keep_a_hung_peer():
 
 
 @pytest.mark.parametrize(("busy_s", "is_closed"), [(7, False), (55, False), (65, True)])
-async def test_the_client_port_waits_for_a_busy_client(busy_s, is_closed):
+@pytest.mark.parametrize("program", ["node", "etcd proxy"])
+async def test_the_client_port_waits_for_a_busy_client(program, busy_s, is_closed):
     flags = {"node_id": "1", "cluster_name": "c", "data_dir": "/d", "initial_members": "1=[::1]:1,[::1]:2"}
     limits = client_limits(reader.load(ServerConfig, None, {}, flags))
+    if program == "etcd proxy":
+        limits = EtcdServer(Backend("127.0.0.1:1", None, 1), [])._server.limits
     async with serving(keepalive_timeout_s=limits.keepalive_timeout_s) as port:
         peer = await port.peer()
         await peer.call("Hang")

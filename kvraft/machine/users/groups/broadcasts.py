@@ -18,7 +18,7 @@ from kvraft.machine import plain
 from kvraft.machine.keys import prefix_end
 from kvraft.machine.results import Failed
 from kvraft.machine.users.accounts import fanout
-from kvraft.machine.users.core import channel_rows, effects, keys, placement
+from kvraft.machine.users.core import channel_rows, effects, keys, placement, timers
 from kvraft.machine.users.core.channel_rows import Reader
 from kvraft.machine.users.core.effects import Effect, Route
 from kvraft.machine.users.core.row_kinds import Kind, Timer
@@ -30,8 +30,6 @@ from kvraft.v1.message_pb2 import Message
 
 STEP_READERS = 100
 """The rows of the roster that are handled between two tests of the budget."""
-COMMAND_WORK_MAX = 2_000
-"""What one command spends on a channel. One follows another, so every write may wait for this much work."""
 
 
 class _Broadcast:
@@ -115,7 +113,8 @@ def _continue(space: UserSpace, row_key: bytes) -> Iterator[int]:
     channel = channel_rows.find(space.state, group_id)
     channel.due_ms = 0  # the timer that fired is gone
     channel_rows.put(space, group_id, channel)
-    work_max = min(space.work_max, space.work + COMMAND_WORK_MAX)
+    # One command follows another, so every write waits for this much work, as behind background timers.
+    work_max = min(space.work_max, space.work + timers.BACKGROUND_WORK_MAX)
     while channel.count and space.work < work_max:
         broadcast = _Broadcast(group_id, *next(channel_rows.broadcasts(space.state, group_id)))
         readers = _advance(space, broadcast, channel)

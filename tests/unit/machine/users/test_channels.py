@@ -71,6 +71,15 @@ def test_a_post_is_confirmed_first_and_delivered_in_steps(store: Store) -> None:
     assert store.findings() == []
 
 
+def test_one_command_reaches_at_most_200_new_subscribers() -> None:
+    """Other users' writes wait for it."""
+    subscribers = [f"user{number}" for number in range(600)]
+    store = Store(subscribers)
+    store.post("ada", GROUP, "one")
+    store.pass_time()
+    assert 0 < sum(bool(store.ids(each)) for each in subscribers) <= 200
+
+
 @pytest.mark.parametrize("delay_ms", [0, 2 * journal.LATE_MS])
 def test_a_device_that_synchronizes_before_its_turn_still_gets_the_post(store: Store, delay_ms: int) -> None:
     store.post("ada", GROUP, "one")

@@ -308,6 +308,7 @@ async def _requests(*creates: dict[str, Any]) -> AsyncIterator[kv_pb2.WatchReque
     await asyncio.Event().wait()
 
 
+@pytest.mark.parametrize("reader_timeout_s", [1.0])
 def test_slow_watch_reader_gets_its_resume_revision(
     service: Service, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -320,7 +321,7 @@ def test_slow_watch_reader_gets_its_resume_revision(
             reader.may_take.set()
 
         monkeypatch.setattr(watching.WatchStream, "end", read_on_after)
-        server = WatchService(node, ResponseHeaders(node, 1), reader_timeout_s=1.0)
+        server = WatchService(node, ResponseHeaders(node, 1))
         serving = asyncio.create_task(server.serve(_requests({"watch_id": 1}), reader))
         assert (await reader.taken.get()).created
         reader.may_take.clear()
@@ -333,10 +334,11 @@ def test_slow_watch_reader_gets_its_resume_revision(
     service.runner.run(story())
 
 
+@pytest.mark.parametrize("reader_timeout_s", [0.02])
 def test_stalled_watch_reader_is_disconnected(service: Service) -> None:
     async def story() -> None:
         node, reader = service.node, SlowReader()
-        server = WatchService(node, ResponseHeaders(node, 1), reader_timeout_s=0.02)
+        server = WatchService(node, ResponseHeaders(node, 1))
         reader.may_take.clear()
         with pytest.raises(RequestError) as cut_off:
             await server.serve(_requests({"watch_id": 1}), reader)
@@ -349,7 +351,7 @@ def test_stalled_watch_reader_is_disconnected(service: Service) -> None:
 def test_idle_watches_get_requested_progress_notifications(service: Service) -> None:
     async def story() -> None:
         node, reader = service.node, SlowReader()
-        server = WatchService(node, ResponseHeaders(node, 1), reader_timeout_s=10, progress_interval_s=0.02)
+        server = WatchService(node, ResponseHeaders(node, 1), progress_interval_s=0.02)
         creates = [{"watch_id": 1, "progress_notify": True, "range": {"prefix": b"x"}}, {"watch_id": 2}]
         serving = asyncio.create_task(server.serve(_requests(*creates), reader))
         for _ in creates:
