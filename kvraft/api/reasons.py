@@ -133,8 +133,8 @@ class Reason(ReasonRow):
     )
     NODE_BEHIND = _row(
         "FAILED_PRECONDITION",
-        "the learner is unreachable or too far behind the leader",
-        "wait until it has caught up; it is then promoted automatically, unless it is a standby",
+        "the member is unreachable or too far behind the leader",
+        "check that it is running, and try again once it has caught up",
     )
     NODE_RUNS = _row(
         "FAILED_PRECONDITION", "the member is still running", "stop it, and move its data directory aside"

@@ -56,7 +56,7 @@ const NodeAddressTaken Reason = "NODE_ADDRESS_TAKEN"
 // MembersChanging: another membership change is in progress.
 const MembersChanging Reason = "MEMBERS_CHANGING"
 
-// NodeBehind: the learner is unreachable or too far behind the leader.
+// NodeBehind: the member is unreachable or too far behind the leader.
 const NodeBehind Reason = "NODE_BEHIND"
 
 // NodeRuns: the member is still running.

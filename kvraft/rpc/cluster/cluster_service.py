@@ -42,6 +42,8 @@ from kvraft.version import __version__
 
 TRANSFER_S = 5.0
 """The timeout of a leadership transfer."""
+TRANSFER_RETRY_S = 1.5
+"""The time between attempts. Raft abandons one after an election timeout, and writes resume meanwhile."""
 TRANSFER_POLL_S = 0.05
 LARGEST_OWNERS_DEFAULT = 10
 PROGRESS_S = 0.5
@@ -213,19 +215,19 @@ class ClusterServicer:
         if target and target not in members.voters:
             raise RequestError.of(Reason.NODE_NOT_FOUND, f"node {target} is not a voting member")
         deadline_s = time.monotonic() + TRANSFER_S + self._node.slack_s
+        retry_s = time.monotonic() + TRANSFER_RETRY_S + self._node.slack_s
         while True:
-            leader_id = self._node.leader_id
+            leader_id, now_s = self._node.leader_id, time.monotonic()
             is_new = leader_id not in (None, before)
             if leader_id == target or (is_new and not target):
                 return cluster_pb2.TransferLeadershipResponse(header=self._header())
-            if time.monotonic() > deadline_s:
-                raise RequestError(
-                    Reason.NODE_BEHIND,  # whose standard advice is for a learner
-                    "the leadership transfer timed out; check with `kvctl status` that the new leader is "
-                    "running and has caught up, and try again",
-                )
-            if is_new:  # a transfer is an election, which another node can win
-                before = leader_id
+            if now_s > deadline_s:
+                raise RequestError.of(Reason.NODE_BEHIND, "the new leader did not take over in time")
+            # A transfer is an election, which another node can win. A slow target can also miss it. Without a
+            # target, a retry could move leadership a second time.
+            is_missed = target and leader_id == before and retry_s < now_s < deadline_s - TRANSFER_RETRY_S
+            if is_new or is_missed:
+                before, retry_s = leader_id, now_s + TRANSFER_RETRY_S + self._node.slack_s
                 await self._node.change_members(request)
             await asyncio.sleep(TRANSFER_POLL_S)
 

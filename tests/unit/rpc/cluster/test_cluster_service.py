@@ -51,11 +51,23 @@ def test_a_transfer_that_another_node_wins_is_repeated(service: Service, monkeyp
     assert done.header.leader_id == 3
 
 
+def test_a_transfer_that_its_target_misses_is_repeated(service: Service, monkeypatch) -> None:
+    service.node.leader_id, winners = 1, iter([1, 1, 3])
+    monkeypatch.setattr(
+        type(service.node.roster), "enqueue", lambda self, _: setattr(self, "leader_id", next(winners))
+    )
+    monkeypatch.setattr(cluster_service, "TRANSFER_RETRY_S", 0)
+    request = cluster_pb2.TransferLeadershipRequest(member_id=3)
+    assert service.call(service.cluster.TransferLeadership, request).header.leader_id == 3
+
+
 def test_a_transfer_that_times_out_has_advice_for_a_voter(service: Service, monkeypatch) -> None:
     service.node.leader_id = 1
     monkeypatch.setattr(type(service.node.roster), "enqueue", lambda *_: None)
     monkeypatch.setattr(cluster_service, "TRANSFER_S", 0)
-    with pytest.raises(Failed, match="check with `kvctl status` that the new leader is running"):
+    with pytest.raises(
+        Failed, match="did not take over in time; nothing was applied; check that it is running"
+    ):
         service.call(service.cluster.TransferLeadership, cluster_pb2.TransferLeadershipRequest(member_id=3))
 
 
