@@ -328,6 +328,11 @@ class StateView(LayeredReader, Protocol):
     @property
     def applied(self) -> Applied: ...
 
+    def count(self, start: bytes, end: bytes) -> Iterator[int]:
+        """Yields the numbers of rows in successive parts of a range, each after little work. It is much
+        faster than a long scan, because it reads no stored value."""
+        ...
+
     def consume(self, *, accepts_mismatch: bool = False) -> Iterator[tuple[bytes, bytes]]:
         """Yields all rows in key order. Those that it has passed cannot be read again, so their later changes
         take no space. It verifies them, and raises DamagedStateError instead of ending if they do not have

@@ -18,6 +18,7 @@ from kvraft.machine.records import deadline, has_deadline
 from kvraft.machine.users.core import timers
 from kvraft.node.serving import Serving
 from kvraft.rpc.core import token_clock
+from kvraft.storage.interfaces import StateReader
 from kvraft.v1.common_pb2 import CONSISTENCY_AT_LEAST, CONSISTENCY_STALE
 
 _LAG_MS = 100
@@ -56,16 +57,23 @@ class Deadlines:
         """Returns whether a read of these rows could be in doubt, without reading them."""
         if not self._is_linearizable:
             return False
-        first, after = (timers.in_background(each + 1) for each in (self.clock_ms, self._latest_ms()))
-        due = self._node.state.scan(keys.timer_key(first, b"", b""), keys.timer_key(after, b"", b""))
-        row_keys = [timers.parts(timer)[2] for timer, _ in islice(due, _EXAMINED_TIMERS_MAX)]
-        return len(row_keys) == _EXAMINED_TIMERS_MAX or any(start <= each < end for each in row_keys)
+        return count_expiring(self._node.state, start, end, self.clock_ms, self._latest_ms()) != 0
 
     def _latest_ms(self) -> int:
         """Returns the latest that replicated time can be now."""
         node = self._node
         lag_ms = 0 if node.leads and not self._is_remote else _LAG_MS
         return max(_later_clock_ms(node), self.clock_ms) + lag_ms
+
+
+def count_expiring(state: StateReader, start: bytes, end: bytes, after_ms: int, until_ms: int) -> int | None:
+    """Returns how many keys in a range of rows expire in a period, or None if it has too many timers."""
+    first, after = (timers.in_background(each + 1) for each in (after_ms, until_ms))
+    due = state.scan(keys.timer_key(first, b"", b""), keys.timer_key(after, b"", b""))
+    found = [timers.parts(timer) for timer, _ in islice(due, _EXAMINED_TIMERS_MAX)]
+    if len(found) == _EXAMINED_TIMERS_MAX:
+        return None
+    return sum(kind == keys.KEY_TIMER and start <= row_key < end for _, kind, row_key in found)
 
 
 def _later_clock_ms(node: Serving) -> int:

@@ -109,8 +109,12 @@ class Slices:
         self.has_ended = True
         return rows
 
+    def rest(self) -> tuple[bytes, bytes]:
+        """Returns the rows of the key space that the further slices cover."""
+        start, end = self._bounds
+        return (start, self._last) if self._reverse else (self._last + b"\0", end)
+
     def continue_in(self, reader: LayeredReader) -> None:
         """Takes the further slices from another reader of the same revision."""
-        start, end = self._bounds
-        rest = (start, self._last) if self._reverse else (self._last + b"\0", end)
-        self._rows = key_space(reader, self._owner_id).scan_with_tombstones(*rest, reverse=self._reverse)
+        rows = key_space(reader, self._owner_id)
+        self._rows = rows.scan_with_tombstones(*self.rest(), reverse=self._reverse)

@@ -11,7 +11,7 @@ from __future__ import annotations
 
 import asyncio
 import sys
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Iterator
 from contextlib import ExitStack
 
 from kvraft.machine import keys, kv
@@ -25,12 +25,13 @@ from kvraft.rpc.core.context import Context
 from kvraft.rpc.core.freshness import check_served, until_fresh
 from kvraft.rpc.core.header import ResponseHeaders
 from kvraft.rpc.kv import kv_requests, kv_responses
-from kvraft.rpc.kv.deadlines import Deadlines, advance_time
+from kvraft.rpc.kv.deadlines import Deadlines, advance_time, count_expiring
 from kvraft.rpc.kv.key_pages import PAGE_BYTES_MAX, Query, Row, Slices, key_space, stored_key
 from kvraft.rpc.kv.key_values import encode_page
 from kvraft.rpc.kv.kv_requests import Bounds
 from kvraft.rpc.kv.owned_key_pages import OwnedKeyPages
 from kvraft.rpc.kv.watch_service import WatchService
+from kvraft.storage.interfaces import StateView
 from kvraft.v1 import kv_pb2
 
 _DIRECT_SLICES_MAX = 16
@@ -71,13 +72,15 @@ class KvServicer:
     async def _begin_range(self, owner_id: str, bounds: Bounds, consistency: int) -> int:
         """Waits for a turn to read a range of the fresh state. Returns the time at which keys expire in it.
         The caller must read the state before its next await."""
-        node, least_ms, rows = self._node, 0, keys.kv_range(*bounds)
-        if owner_id:
-            rows = OwnerRows(node.state, owner_id).stored_range(*rows)
+        node, least_ms = self._node, 0
+        rows = self._stored_range(owner_id, *keys.kv_range(*bounds))
         if Deadlines(node, consistency, node.clock_ms).doubts_range(*rows):
             least_ms = await advance_time(node, owner_id)
         await self._take_turn()
         return Deadlines(node, consistency, max(least_ms, node.clock_ms)).clock_ms
+
+    def _stored_range(self, owner_id: str, start: bytes, end: bytes) -> tuple[bytes, bytes]:
+        return OwnerRows(self._node.state, owner_id).stored_range(start, end) if owner_id else (start, end)
 
     async def Range(self, request: kv_pb2.RangeRequest, _context: Context) -> bytes:
         bounds, owner_id = kv_requests.check_range(request.range), kv_requests.check_owner(request)
@@ -127,11 +130,27 @@ class KvServicer:
         revision = self._node.revision
         with self._node.views.open() as view:
             slices = Slices(view, query.bounds, clock_ms, query.owner_id)
-            count = len(slices.take())
-            while not slices.has_ended:
-                await self._pause()
-                count += len(slices.take())
+            count = 0
+            for part in self._counts(view, slices, query.owner_id, clock_ms):
+                count += part
+                if not slices.has_ended:
+                    await self._pause()
         return kv_pb2.RangeResponse(header=self._headers.at(revision), count=count)
+
+    def _counts(self, view: StateView, slices: Slices, owner_id: str, clock_ms: int) -> Iterator[int]:
+        """Yields numbers that add up to a count. After one slice it reads only keys, and subtracts the
+        expired ones, which it finds by their timers. The view must be current until the first number."""
+        count = len(slices.take())
+        if not slices.has_ended:
+            rest = self._stored_range(owner_id, *slices.rest())
+            expired = count_expiring(self._node.state, *rest, 0, clock_ms)
+            if expired is not None:
+                yield count - expired
+                yield from view.count(*rest)
+                return
+        yield count
+        while not slices.has_ended:
+            yield len(slices.take())
 
     async def StreamRange(self, request: kv_pb2.StreamRangeRequest, context: Context) -> None:
         bounds, owner_id = kv_requests.check_range(request.range), kv_requests.check_owner(request)

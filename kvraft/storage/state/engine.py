@@ -44,6 +44,11 @@ class EngineReader(StateReader, Protocol):
         """Like `stream`, but verifies each page first, so that damage cannot crash the process."""
         ...
 
+    def keys(self, start: bytes, end: bytes) -> Iterator[list[bytes]]:
+        """Like `walk`, but yields only the keys, in short lists that are not empty. It verifies their number,
+        and not their checksums."""
+        ...
+
     def history(self, key: bytes) -> Iterator[bytes]:
         """Yields the contents of history blocks in key order. It starts at the last block whose key is at
         most `key`, or else at the first. The second write after the reader was opened may delete their

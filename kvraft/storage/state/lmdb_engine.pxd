@@ -8,7 +8,7 @@ cdef Py_ssize_t _CHECKSUM_BYTES, _LARGE_ROW_BYTES
 
 @cython.final
 cdef class LmdbReader:
-    cdef object _block_files, _blocks, _cursor, _file, _transaction, _walk
+    cdef object _block_files, _blocks, _cursor, _file, _open_pages, _transaction
     cdef set _gaps
     cdef Py_ssize_t _large_bytes
 

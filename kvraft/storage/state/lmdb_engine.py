@@ -260,26 +260,25 @@ class LmdbEngine:
                 self._environment.begin(db=self._rows),
                 self._blocks,
                 self._block_files,
-                self._walk if lmdb_pages.IS_SUPPORTED else None,
+                self._open_pages if lmdb_pages.IS_SUPPORTED else None,
             )
 
-    def _walk(
-        self, transaction: lmdb.Transaction, start: bytes, end: bytes | None
-    ) -> Iterator[tuple[bytes, bytes]]:
-        """Yields stored rows from their pages. A walk from the first key also verifies the other tables."""
-        with errors_of(self._file):
-            pages = lmdb_pages.Pages(self._file, self._descriptor, self._environment.stat()["psize"])
-            if not start:
-                pages.verify_allocation(transaction.id())
-            rows, blocks, meta = (
-                bytes(transaction.get(name, db=self._main) or b"") for name in (_ROWS, _HISTORY, _META)
-            )
-            if not start:
-                for key, stored in pages.rows(blocks):
-                    _block_entry(self._file, key, stored)
-                for key, stored in pages.rows(meta):
-                    decode_record(self._file, stored if key in _RECORDS else b"", "state")
-            yield from pages.rows(rows, start, end)
+    def _open_pages(
+        self, transaction: lmdb.Transaction, verifies_all: bool
+    ) -> tuple[lmdb_pages.Pages, bytes]:
+        """Returns the file's pages and the tree of the rows. `verifies_all` verifies the other tables."""
+        pages = lmdb_pages.Pages(self._file, self._descriptor, self._environment.stat()["psize"])
+        if verifies_all:
+            pages.verify_allocation(transaction.id())
+        rows, blocks, meta = (
+            bytes(transaction.get(name, db=self._main) or b"") for name in (_ROWS, _HISTORY, _META)
+        )
+        if verifies_all:
+            for key, stored in pages.rows(blocks):
+                _block_entry(self._file, key, stored)
+            for key, stored in pages.rows(meta):
+                decode_record(self._file, stored if key in _RECORDS else b"", "state")
+        return pages, rows
 
     def new_undo(self) -> LmdbUndo:
         self._undo_files += 1
@@ -421,8 +420,8 @@ class LmdbReader:
         "_file",
         "_gaps",
         "_large_bytes",
+        "_open_pages",
         "_transaction",
-        "_walk",
     )
 
     def __init__(
@@ -431,9 +430,9 @@ class LmdbReader:
         transaction: lmdb.Transaction,
         blocks: Any,
         block_files: BlockFiles,
-        walk: Callable[[lmdb.Transaction, bytes, bytes | None], Iterator[tuple[bytes, bytes]]] | None = None,
+        open_pages: Callable[[lmdb.Transaction, bool], tuple[lmdb_pages.Pages, bytes]] | None = None,
     ) -> None:
-        self._walk = walk
+        self._open_pages = open_pages
         self._gaps: set[tuple[bytes, bytes]] = set()
         """The keys of rows that are verified to be adjacent, where one of them is large."""
         self._large_bytes = 0
@@ -537,11 +536,24 @@ class LmdbReader:
                 return
 
     def walk(self, start: bytes, end: bytes | None) -> Iterator[tuple[bytes, bytes]]:
-        if self._walk is None:
+        if self._open_pages is None:
             yield from self.scan(start, end)
             return
-        for key, stored in self._walk(self._transaction, start, end):
-            yield key, _checked(self._file, key, stored)
+        with errors_of(self._file):
+            pages, tree = self._open_pages(self._transaction, not start)
+            for key, stored in pages.rows(tree, start, end):
+                yield key, _checked(self._file, key, stored)
+
+    def keys(self, start: bytes, end: bytes) -> Iterator[list[bytes]]:
+        if self._open_pages is None:
+            yield from ([key] for key, _ in self.scan(start, end))
+            return
+        with errors_of(self._file):
+            pages, tree = self._open_pages(self._transaction, False)
+            yield from pages.keys(tree, start, end)
+            # Only a key beside a bound can cross it through damage, and stay in order.
+            self._verify_gap(start)
+            self._verify_gap(end)
 
     def history(self, key: bytes) -> Iterator[bytes]:
         with errors_of(self._file), self._transaction.cursor(self._blocks) as cursor:

@@ -14,7 +14,7 @@ import contextlib
 import os
 import struct
 import sys
-from bisect import bisect_right
+from bisect import bisect_left, bisect_right
 from collections.abc import Iterable, Iterator
 from itertools import islice, pairwise
 from pathlib import Path
@@ -35,7 +35,7 @@ _PAGE = struct.Struct("<Q2xHHH")
 """`MDB_page`: its number, its type, and the bounds of the free space between node offsets and nodes."""
 _OVERFLOW_PAGE = struct.Struct("<Q2xHI")
 """The same header for a large value, with its number of pages."""
-_NODE_BYTES = 8
+_PAGE_HEADER_BYTES, _NODE_BYTES = _PAGE.size, 8
 _BRANCH, _LEAF, _OVERFLOW = 1, 2, 4
 _IS_LARGE, _IS_TREE = 1, 2
 _INTEGER_KEYS, _DEPTH_MAX = 8, 32
@@ -43,7 +43,7 @@ _INTEGER_KEYS, _DEPTH_MAX = 8, 32
 _Child = tuple[int, bytes, bytes | None]
 """A page, and the range of keys that its parents assign to it."""
 _Node = tuple[bytes, bytes | tuple[range, int]]
-"""A key, and its value or the pages and size of a large one. In a branch, the child's number."""
+"""A key, and its value or the pages and size of a large one."""
 
 
 class Pages:
@@ -61,24 +61,33 @@ class Pages:
     ) -> Iterator[tuple[bytes, bytes]]:
         """Yields the keys and stored values of a range. `tree` is the table's record, and `flags` are those
         of its nodes."""
-        if len(tree) != _TREE.size or (fields := _TREE.unpack(tree))[1] > _DEPTH_MAX:
-            raise DamagedStateError(self._file, "the record of a table is invalid")
-        is_free_list, depth = bool(fields[0] & _INTEGER_KEYS), fields[1]
-        level: Iterator[_Child] = iter([(fields[-1], b"", None)] if depth else [])
-        for _ in range(depth - 1):
-            level = self._children(level, start, end, is_free_list)
+        leaves, is_free_list = self._leaves(tree, start, end)
         batch, large = list[_Node](), list[int]()
-        for count, child in enumerate(self._requested(level, BATCH_PAGES), 1):
-            for node in self._nodes(child, _LEAF, is_free_list, flags):
-                if node[0] >= start and (end is None or node[0] < end):
-                    batch.append(node)
-                    if type(node[1]) is tuple:
-                        large += node[1][0]
-                        if len(large) >= BATCH_PAGES:
-                            yield from self._values(batch, large, is_free_list)
-            if not large or count % BATCH_PAGES == 0:
+        for count, child in enumerate(leaves, 1):
+            page, keys = self._verified(child, _LEAF, is_free_list, flags)
+            for index in range(bisect_left(keys, start), _position(keys, end)):
+                value = self._value(page, index)
+                if not large and type(value) is bytes:
+                    yield keys[index], value
+                    continue
+                batch.append((keys[index], value))
+                if type(value) is tuple:
+                    large += value[0]
+                    if len(large) >= BATCH_PAGES:
+                        yield from self._values(batch, large, is_free_list)
+            if large and count % BATCH_PAGES == 0:
                 yield from self._values(batch, large, is_free_list)
         yield from self._values(batch, large, is_free_list)
+
+    def keys(self, tree: bytes, start: bytes, end: bytes | None) -> Iterator[list[bytes]]:
+        """Yields the keys of a range in lists that are not empty. It reads no large value."""
+        leaves, _ = self._leaves(tree, start, end)
+        while children := list(islice(leaves, BATCH_PAGES)):
+            keys = list[bytes]()
+            for child in children:
+                keys += self._verified(child, _LEAF, False, 0)[1]
+            if keys := keys[bisect_left(keys, start) : _position(keys, end)]:
+                yield keys
 
     def verify_allocation(self, transaction_id: int) -> None:
         """Verifies the free list and the records of the tables, on which every write depends."""
@@ -97,62 +106,85 @@ class Pages:
         if not is_valid or pages > last_page - 1:
             raise DamagedStateError(self._file, "the free list or the record of a table is invalid")
 
+    def _leaves(self, tree: bytes, start: bytes, end: bytes | None) -> tuple[Iterator[_Child], bool]:
+        """Returns the leaves that hold a range, and whether the tree is the free list."""
+        if len(tree) != _TREE.size or (fields := _TREE.unpack(tree))[1] > _DEPTH_MAX:
+            raise DamagedStateError(self._file, "the record of a table is invalid")
+        is_free_list, depth = bool(fields[0] & _INTEGER_KEYS), fields[1]
+        level: Iterator[_Child] = iter([(fields[-1], b"", None)] if depth else [])
+        for _ in range(depth - 1):
+            level = self._children(level, start, end, is_free_list)
+        return self._requested(level, BATCH_PAGES), is_free_list
+
     def _children(
         self, branches: Iterator[_Child], start: bytes, end: bytes | None, is_free_list: bool
     ) -> Iterator[_Child]:
         """Yields the pages below these branches that hold a range. It adds one on either side, whose keys
         confirm the bounds."""
         for child in self._requested(branches, _BRANCH_BATCH_PAGES):
-            nodes = self._nodes(child, _BRANCH, is_free_list, 0)
-            lows = [child[1], *(key for key, _ in nodes[1:])]
+            page, lows = self._verified(child, _BRANCH, is_free_list, 0)
+            lows[0] = child[1]
+            highs = [*lows[1:], child[2]]
             first = max(0, bisect_right(lows, start) - 2)
-            last = len(lows) if end is None else bisect_right(lows, end) + 1
-            ranges = zip(nodes, lows, (*lows[1:], child[2]), strict=True)
-            for (_, number), low, high in islice(ranges, first, last):
-                assert isinstance(number, bytes)
-                yield int.from_bytes(number, "little"), low, high
+            last = len(lows) if end is None else min(len(lows), bisect_right(lows, end) + 1)
+            for index in range(first, last):
+                offset = _node_offset(page, index)
+                yield _uint32(page, offset) + (_uint16(page, offset + 4) << 32), lows[index], highs[index]
 
-    def _nodes(self, child: _Child, kind: int, is_free_list: bool, flags: int) -> list[_Node]:
-        """Reads a page. Its nodes must fill it without gaps, and its keys must ascend within its range."""
+    def _verified(
+        self, child: _Child, kind: int, is_free_list: bool, flags: int
+    ) -> tuple[bytes, list[bytes]]:
+        """Returns a page and its keys. Its nodes must fill it without gaps, and its keys must ascend within
+        its range."""
         number, low, high = child
         page = self._read(number, self._page_bytes)
         found, found_kind, lower, upper = _PAGE.unpack_from(page)
-        nodes: list[_Node] = []
+        keys: list[bytes] = []
         previous = None
-        with contextlib.suppress(struct.error, IndexError):
-            for offset in struct.unpack_from(f"<{(lower - _PAGE.size) // 2}H", page, _PAGE.size):
-                # `MDB_node`: the value's size, flags and the key's size. In a branch, the first two are the
-                # child's number.
-                size = _uint16(page, offset) + (_uint16(page, offset + 2) << 16)
-                node_flags, key_bytes = _uint16(page, offset + 4), _uint16(page, offset + 6)
-                at = offset + _NODE_BYTES + key_bytes
-                key = page[offset + _NODE_BYTES : at]
-                if is_free_list:  # its keys are little-endian numbers
-                    key = key[::-1]
-                if nodes or kind != _BRANCH:  # LMDB ignores the first key of a branch
-                    is_in_order = key >= low if previous is None else key > previous
-                    if not is_in_order:
-                        break
-                    previous = key
-                if kind == _BRANCH:
-                    nodes.append((key, page[offset : offset + 6]))
-                    size = 0
-                elif node_flags == flags:
-                    nodes.append((key, page[at : at + size]))
-                elif node_flags == _IS_LARGE and size < self._size_bytes:
-                    first = int.from_bytes(page[at : at + 8], "little")
-                    count = 1 + (_PAGE.size - 1 + size) // self._page_bytes
-                    nodes.append((key, (range(first, first + count), size)))
-                    size = 8
-                upper += (_NODE_BYTES + key_bytes + size + 1) & ~1
-        # A node that was skipped or not reached leaves the counts short.
+        for index in range((min(lower, self._page_bytes) - _PAGE_HEADER_BYTES) // 2):
+            # `MDB_node`: the value's size, flags and the key's size. In a branch, the first two are the
+            # child's number.
+            offset = _node_offset(page, index)
+            if offset + _NODE_BYTES > self._page_bytes:
+                break
+            size, node_flags = _uint32(page, offset), _uint16(page, offset + 4)
+            key_bytes = _uint16(page, offset + 6)
+            key = page[offset + _NODE_BYTES : offset + _NODE_BYTES + key_bytes]
+            if is_free_list:  # its keys are little-endian numbers
+                key = key[::-1]
+            if keys or kind != _BRANCH:  # LMDB ignores the first key of a branch
+                is_in_order = key >= low if previous is None else key > previous
+                if not is_in_order:
+                    break
+                previous = key
+            if kind == _BRANCH:
+                size = 0
+            elif node_flags == _IS_LARGE and size < self._size_bytes:
+                size = 8
+            elif node_flags != flags:
+                break
+            keys.append(key)
+            upper += (_NODE_BYTES + key_bytes + size + 1) & ~1
+        # A node that was not reached leaves the counts short.
         if (
-            (found, found_kind, lower, upper) != (number, kind, _PAGE.size + 2 * len(nodes), self._page_bytes)
-            or not nodes
+            found != number
+            or found_kind != kind
+            or lower != _PAGE_HEADER_BYTES + 2 * len(keys)
+            or upper != self._page_bytes
+            or not keys
             or (previous is not None and high is not None and previous >= high)
         ):
             raise DamagedStateError(self._file, f"page {number} is invalid")
-        return nodes
+        return page, keys
+
+    def _value(self, page: bytes, index: int) -> bytes | tuple[range, int]:
+        """Returns a value of a verified leaf, or the pages and size of a large one."""
+        offset = _node_offset(page, index)
+        size, at = _uint32(page, offset), offset + _NODE_BYTES + _uint16(page, offset + 6)
+        if _uint16(page, offset + 4) != _IS_LARGE:
+            return page[at : at + size]
+        first = int.from_bytes(page[at : at + 8], "little")
+        return range(first, first + 1 + (_PAGE_HEADER_BYTES - 1 + size) // self._page_bytes), size
 
     def _values(
         self, batch: list[_Node], large: list[int], is_free_list: bool
@@ -191,15 +223,34 @@ class Pages:
 
     def _request(self, numbers: Iterable[int]) -> None:
         """Starts reading pages into the cache. Adjacent pages share one request."""
-        runs: list[range] = []
+        first = count = 0
         for number in sorted(numbers) if hasattr(os, "posix_fadvise") else ():
             # Linux truncates a request to the device's readahead size, which is 32 pages by default.
-            is_adjacent = runs and runs[-1].stop == number and len(runs[-1]) < 32
-            runs.append(range(runs.pop().start if is_adjacent else number, number + 1))
-        for run in runs:
-            offset, size_bytes = run.start * self._page_bytes, len(run) * self._page_bytes
-            with contextlib.suppress(OSError, OverflowError):  # only a hint
+            if number != first + count or count == 32:
+                self._request_run(first, count)
+                first, count = number, 0
+            count += 1
+        self._request_run(first, count)
+
+    def _request_run(self, first: int, count: int) -> None:
+        """Ignores errors, because the request is only a hint."""
+        offset, size_bytes = first * self._page_bytes, count * self._page_bytes
+        if count:
+            with contextlib.suppress(OSError, OverflowError):
                 os.posix_fadvise(self._descriptor, offset, size_bytes, os.POSIX_FADV_WILLNEED)
+
+
+def _position(keys: list[bytes], end: bytes | None) -> int:
+    """Returns how many of the keys precede `end`."""
+    return len(keys) if end is None else bisect_left(keys, end)
+
+
+def _node_offset(page: bytes, index: int) -> int:
+    return _uint16(page, _PAGE_HEADER_BYTES + 2 * index)
+
+
+def _uint32(page: bytes, at: int) -> int:
+    return _uint16(page, at) + (_uint16(page, at + 2) << 16)
 
 
 def _uint16(page: bytes, at: int) -> int:

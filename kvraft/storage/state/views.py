@@ -17,6 +17,7 @@ from __future__ import annotations
 import copy
 import threading
 import time
+from bisect import bisect_left
 from collections.abc import Iterator
 from itertools import islice
 
@@ -30,6 +31,8 @@ from kvraft.storage.state.tables import Table
 ADVANCING_MAX = 16
 """Each snapshot that advances lengthens the flush. Beyond this number, the newest are pinned."""
 _SAVE_BYTES_MAX = 1 << 20
+_COUNTED_BYTES_MAX, _CHANGE_BYTES = 256 << 10, 1 << 10
+"""How many bytes of changed rows one part of a count examines, and the least that such a row is charged."""
 
 
 def check_digest(digest: int, applied: Applied) -> None:
@@ -142,12 +145,32 @@ class _Snapshot:
 
     def rows(self, start: bytes, end: bytes | None, *, reverse: bool, walks: bool) -> Iterator[Row]:
         """Returns rows and tombstones. The iterator is valid until `reader` is replaced."""
-        layers = [rows for table in self.frozen if (rows := table.scan(start, end, reverse)) is not None]
-        if self.undo is not None:
-            layers.append(self.undo.scan(start, end, reverse=reverse))
+        layers = self._upper_layers(start, end, reverse)
         forward = self.reader.walk if walks else self.reader.stream
         layers.append(self.reader.scan(start, end, reverse=True) if reverse else forward(start, end))
         return tables.merge_layers(layers, reverse=reverse)
+
+    def count(self, stored: list[bytes], start: bytes, end: bytes) -> tuple[int, bytes]:
+        """Counts the rows from `start`, given the keys that `reader` has in this range. Returns their number,
+        and the key before which it has stopped."""
+        added = size_bytes = 0
+        for key, value in tables.merge_layers(self._upper_layers(start, end, False), reverse=False):
+            if size_bytes >= _COUNTED_BYTES_MAX:
+                return bisect_left(stored, key) + added, key
+            at = bisect_left(stored, key)
+            is_stored = at < len(stored) and stored[at] == key
+            added += (value is not None) - is_stored
+            size_bytes += (
+                _CHANGE_BYTES + len(value or b"") + (0 if is_stored else self.reader.verify_miss(key))
+            )
+        return len(stored) + added, end
+
+    def _upper_layers(self, start: bytes, end: bytes | None, reverse: bool) -> list[Iterator[Row]]:
+        """Returns the rows and tombstones that hide those of `reader`, newest first."""
+        layers = [rows for table in self.frozen if (rows := table.scan(start, end, reverse)) is not None]
+        if self.undo is not None:
+            layers.append(self.undo.scan(start, end, reverse=reverse))
+        return layers
 
     def advance(self, flushed: tuple[Table, ...]) -> bool:
         """Saves the old rows, and only then replaces the transaction. Returns False if that has failed, or if
@@ -234,6 +257,19 @@ class LayeredView:
             if row is None:
                 return
             yield row
+
+    def count(self, start: bytes, end: bytes) -> Iterator[int]:
+        snapshot, reader, stored = self._snapshot, None, list[bytes]()
+        batches: Iterator[list[bytes]] = iter(())
+        while start < end:
+            with snapshot.lock:
+                self._check_readable(start)
+                if reader is not snapshot.reader:
+                    reader, batches, stored = snapshot.reader, snapshot.reader.keys(start, end), []
+                stored = stored or next(batches, [])
+                count, start = snapshot.count(stored, start, stored[-1] + b"\0" if stored else end)
+            del stored[: bisect_left(stored, start)]
+            yield count
 
     def consume(self, *, accepts_mismatch: bool = False) -> Iterator[tuple[bytes, bytes]]:
         self.verifies_pages, digest = True, 0

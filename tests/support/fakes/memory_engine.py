@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
+from itertools import islice
 
 from sortedcontainers import SortedDict
 
@@ -131,6 +132,11 @@ class MemoryReader:
             assert not self._is_closed, "as in LMDB, a scan ends with its transaction"
 
     stream = walk = scan
+
+    def keys(self, start: bytes, end: bytes) -> Iterator[list[bytes]]:
+        keys = (key for key, _ in self.scan(start, end))
+        while batch := list(islice(keys, 100)):
+            yield batch
 
     def history(self, key: bytes) -> Iterator[bytes]:
         for each in self._blocks.islice(max(0, self._blocks.bisect_right(key) - 1)):

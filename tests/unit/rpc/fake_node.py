@@ -88,6 +88,9 @@ class Rows:
     def scan_with_tombstones(self, *bounds: Any, **options: bool) -> Iterator[tuple[bytes, bytes | None]]:
         return self.scan(*bounds, **options)
 
+    def count(self, start: bytes, end: bytes) -> Iterator[int]:
+        return (1 for _ in self.scan(start, end))
+
     def put(self, key: bytes, value: bytes, previous: bytes | None) -> None:
         self.rows[key] = value
 

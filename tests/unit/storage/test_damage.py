@@ -103,6 +103,30 @@ def test_a_scan_finds_1000_flipped_bits(tmp_path: Path, rows: Rows) -> None:
     check_scans(tmp_path, rows, 1_000)
 
 
+def test_a_count_fails_instead_of_being_wrong(tmp_path: Path, rows: Rows) -> None:
+    keys, failures = list(rows), 0
+    for place in flips(tmp_path, 60, tables=(b"rows",)):
+        with opened(tmp_path) as state, contextlib.closing(state.view()) as view:
+            try:
+                assert sum(view.count(keys[3], keys[-3])) == len(keys) - 6, place
+            except DamagedStateError:
+                failures += 1
+    assert failures > 15
+
+
+@pytest.mark.parametrize("end", [b"\x01c", b"\x02"], ids=["at the bound", "under a tombstone"])
+def test_a_count_notices_a_damaged_key_that_stays_in_order(tmp_path: Path, end: bytes) -> None:
+    with opened(tmp_path) as state:
+        state.put(b"\x01buser", b"value", None)
+        state.mark_applied(1, 1)
+        state.flush_now()
+        if end == b"\x02":
+            state.delete(b"\x01buser", b"value")
+        flip(data_file(tmp_path), key_offset(data_file(tmp_path), b"buser") + 1, 0)
+        with contextlib.closing(state.view()) as view, pytest.raises(DamagedStateError):
+            sum(view.count(b"\x01", end))
+
+
 def test_a_read_fails_instead_of_missing_a_row(tmp_path: Path, rows: Rows) -> None:
     keys, failures = list(rows), 0
     for place in flips(tmp_path, 12, "leaf key", "branch key", tables=(b"rows",)):

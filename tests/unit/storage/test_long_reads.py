@@ -66,6 +66,31 @@ def test_a_slow_scan_returns_the_old_rows_and_takes_little_space(state: LayeredS
     assert state.read_snapshots.extra_bytes == 0
 
 
+@pytest.mark.parametrize("seed", range(4))
+def test_a_slow_count_finds_the_old_rows(state: LayeredState, seed: int) -> None:
+    churn(state, 600 * seed, flushes=False)
+    chance = random.Random(seed)
+    start, end = key_of(chance.randrange(ROWS // 2)), key_of(chance.randrange(3 * ROWS // 2, 3 * ROWS))
+    expected, view, parts = len(list(state.scan(start, end))), state.view(), []
+    for part in view.count(start, end):
+        parts.append(part)
+        churn(state, 100, flushes=chance.random() < 0.5)
+    assert sum(parts) == expected
+    assert max(parts) < expected / 2
+    assert list(view.count(end, start)) == []
+    view.close()
+
+
+def test_a_count_passes_deleted_and_new_rows_in_short_steps(state: LayeredState) -> None:
+    write(state, dict.fromkeys(map(key_of, range(2 * ROWS))), flushes=False)
+    write(state, {key_of(2 * ROWS + number): b"" for number in range(2_000)}, flushes=False)
+    view = state.view()
+    parts = list(view.count(b"\x01", b"\x02"))
+    assert sum(parts) == 2_000
+    assert len(parts) > (ROWS + 2_000) / 500
+    view.close()
+
+
 def test_a_scan_in_a_thread_is_consistent_during_flushes(state: LayeredState) -> None:
     expected, view, found = list(state.scan(b"", None)), state.view(), []
     thread = threading.Thread(target=lambda: found.extend(list(view.scan(b"", None)) for _ in range(10)))

@@ -124,6 +124,20 @@ def test_a_range_does_not_wait_for_a_deadline_outside_it(service, node):
     assert not node.log
 
 
+@pytest.mark.parametrize(("owner", "expired"), [(None, 30), ("ann", 30), (None, 150)])
+def test_a_long_count_omits_expired_keys_that_are_still_stored(service, node, owner, expired):
+    for number in range(300):
+        ttl = SECOND if number % 2 and number >= 300 - 2 * expired else {"seconds": 60}
+        service.call(service.kv.Put, kv_pb2.PutRequest(key=b"k%03d" % number, ttl=ttl, owner=owner))
+    service.call(service.kv.Put, kv_pb2.PutRequest(key=b"k299", ttl=SECOND, owner="bob"))
+    service.call(service.kv.Put, kv_pb2.PutRequest(key=b"z", ttl=SECOND, owner=owner))
+    node.wall_ms += 1_000
+    request = kv_pb2.RangeRequest(
+        range={"prefix": b"k"}, count_only=True, owner=owner, consistency=common_pb2.CONSISTENCY_STALE
+    )
+    assert service.call(service.kv.Range, request).count == 300 - expired
+
+
 def test_a_listing_without_values_has_the_deadline(service, node):
     first, _ = service.call(service.kv.Range, kv_pb2.RangeRequest(keys_only=True)).kvs
     assert (first.value, first.version, first.expire_time.ToMilliseconds()) == (b"", 1, START_MS + 1_000)

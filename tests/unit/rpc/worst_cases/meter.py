@@ -151,6 +151,13 @@ class Counted:
     def scan_with_tombstones(self, start: bytes, end: bytes | None, **options: bool) -> Rows:
         return self._meter.scanned(self._inner.scan_with_tombstones(start, end, **options))
 
+    def count(self, start: bytes, end: bytes) -> Iterator[int]:
+        """Charges each key as a row, although it takes a tenth of the time."""
+        for count in self._inner.count(start, end):
+            for _ in range(count):
+                self._meter.read(None)
+            yield count
+
     def put(self, key: bytes, value: bytes, previous: bytes | None) -> None:
         self._meter.wrote(key, value, previous)
         self._inner.put(key, value, previous)
