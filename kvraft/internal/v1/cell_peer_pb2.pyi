@@ -28,16 +28,27 @@ class CellEnvelope(_message.Message):
     def __init__(self, cell_id: _Optional[int] = ..., secret: _Optional[bytes] = ..., cluster_name: _Optional[str] = ..., source_cell_id: _Optional[int] = ..., source_incarnation: _Optional[int] = ..., incarnation: _Optional[int] = ..., may_relay: _Optional[bool] = ...) -> None: ...
 
 class CellError(_message.Message):
-    __slots__ = ("reason", "message", "maybe_applied", "retry_after_ms")
+    __slots__ = ("reason", "message", "maybe_applied", "retry_after_ms", "field", "metadata")
+    class MetadataEntry(_message.Message):
+        __slots__ = ("key", "value")
+        KEY_FIELD_NUMBER: _ClassVar[int]
+        VALUE_FIELD_NUMBER: _ClassVar[int]
+        key: str
+        value: str
+        def __init__(self, key: _Optional[str] = ..., value: _Optional[str] = ...) -> None: ...
     REASON_FIELD_NUMBER: _ClassVar[int]
     MESSAGE_FIELD_NUMBER: _ClassVar[int]
     MAYBE_APPLIED_FIELD_NUMBER: _ClassVar[int]
     RETRY_AFTER_MS_FIELD_NUMBER: _ClassVar[int]
+    FIELD_FIELD_NUMBER: _ClassVar[int]
+    METADATA_FIELD_NUMBER: _ClassVar[int]
     reason: str
     message: str
     maybe_applied: bool
     retry_after_ms: int
-    def __init__(self, reason: _Optional[str] = ..., message: _Optional[str] = ..., maybe_applied: _Optional[bool] = ..., retry_after_ms: _Optional[int] = ...) -> None: ...
+    field: str
+    metadata: _containers.ScalarMap[str, str]
+    def __init__(self, reason: _Optional[str] = ..., message: _Optional[str] = ..., maybe_applied: _Optional[bool] = ..., retry_after_ms: _Optional[int] = ..., field: _Optional[str] = ..., metadata: _Optional[_Mapping[str, str]] = ...) -> None: ...
 
 class CellReply(_message.Message):
     __slots__ = ("error", "leader_address", "superseded_by")

@@ -96,6 +96,9 @@ def fill_error(reply: CellReply, error: RequestError) -> None:
     reply.error.reason, reply.error.message = error.reason.name, str(error)
     reply.error.maybe_applied = error.applied == "unknown"
     reply.error.retry_after_ms = error.retry_after_ms or 0
+    reply.error.metadata.update(error.metadata)
+    if error.field is not None:
+        reply.error.field = error.field
 
 
 def error_of(reply: CellReply) -> RequestError | None:
@@ -107,6 +110,8 @@ def error_of(reply: CellReply) -> RequestError | None:
     return RequestError(
         reason,
         reply.error.message,
+        field=reply.error.field if reply.error.HasField("field") else None,
+        metadata=reply.error.metadata,
         applied="unknown" if reply.error.maybe_applied else "no",
         retry_after_ms=reply.error.retry_after_ms,
     )
