@@ -125,6 +125,11 @@ def has_room_for_job(state: StateReader, queue: QueueRow, size_bytes: int) -> bo
     return queue.jobs < 2 * quotas.backlog_jobs(state) and queue.job_bytes + size_bytes <= BACKLOG_BYTES_MAX
 
 
+def has_jobs_of(state: StateReader, queue_key: bytes, sources: bytes) -> bool:
+    """Returns whether a queue has counted jobs with these `job_sources`."""
+    return state.get(_usage_key(queue_key, sources, 1)) is not None
+
+
 def is_within_job_share(
     state: StateReader, queue_key: bytes, queue: QueueRow, sources: bytes, growth: tuple[int, int]
 ) -> bool:

@@ -322,6 +322,15 @@ class Lookup:
         """Returns whether a queue has no room for the smallest message of the sender."""
         request, key = self._request, keys.queue_key(self._request.user_id, device_id)
         queue, percent = queues.find_by_key(self._view, key), quotas.of(self._view).queue_share_percent
+        if not request.group_id and queue_quotas.takes_jobs(self._view, (request.user_id, device_id), queue):
+            sources = queue_quotas.job_sources(request.sender_id)
+            if not queue_quotas.has_room_for_job(self._view, queue, _SMALLEST_BYTES):
+                return True
+            # The request does not say whether the sender is a service, but their queued jobs do.
+            if queue_quotas.has_jobs_of(self._view, key, sources):
+                return not queue_quotas.is_within_job_share(
+                    self._view, key, queue, sources, (1, _SMALLEST_BYTES)
+                )
         sources = queue_quotas.sources_of(request.sender_id, request.group_id)
         return (
             queue_rows.used_messages(queue) >= queues.MESSAGES_MAX

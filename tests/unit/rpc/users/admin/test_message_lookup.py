@@ -215,6 +215,16 @@ def test_lookup_reports_full_queues(store: Support, monkeypatch: pytest.MonkeyPa
     assert store.outcomes() == ["queued", "queue-full"]
 
 
+def test_lookup_applies_the_limit_for_jobs() -> None:
+    store = Support()
+    store.do("update_quotas", admin_pb2.UpdateQuotasRequest(backlog_jobs=1_000))
+    for number in range(1_000):
+        store.post(f"job{number}", sender_device_id="")
+    assert [each.queue_full for each in store.lookup().devices] == [True] * 2
+    store.acknowledge(500)
+    assert [each.queue_full for each in store.lookup().devices] == [False, True]
+
+
 def test_lookup_reports_devices_added_or_removed_after_the_send(store: Support) -> None:
     store.post()
     store.register("bob", "tablet")
