@@ -184,7 +184,7 @@ class HistoryServiceServicer:
         there is no event.
 
         Of more than about 1,000 queued copies, or among more than 10,000 others, the rest are removed
-        within seconds. A device may receive some before the event, which is then always sent.
+        within seconds. A device may receive some before the event, which then goes to every device.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')

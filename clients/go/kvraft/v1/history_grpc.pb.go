@@ -109,7 +109,7 @@ type HistoryServiceClient interface {
 	// there is no event.
 	//
 	// Of more than about 1,000 queued copies, or among more than 10,000 others, the rest are removed
-	// within seconds. A device may receive some before the event, which is then always sent.
+	// within seconds. A device may receive some before the event, which then goes to every device.
 	ClearConversation(ctx context.Context, in *ClearConversationRequest, opts ...grpc.CallOption) (*ClearConversationResponse, error)
 	// Appends messages from another system to a conversation's history, and creates its users without
 	// devices. Nothing is queued, pushed or added to the change feed. Blocks and retention apply as
@@ -353,7 +353,7 @@ type HistoryServiceServer interface {
 	// there is no event.
 	//
 	// Of more than about 1,000 queued copies, or among more than 10,000 others, the rest are removed
-	// within seconds. A device may receive some before the event, which is then always sent.
+	// within seconds. A device may receive some before the event, which then goes to every device.
 	ClearConversation(context.Context, *ClearConversationRequest) (*ClearConversationResponse, error)
 	// Appends messages from another system to a conversation's history, and creates its users without
 	// devices. Nothing is queued, pushed or added to the change feed. Blocks and retention apply as

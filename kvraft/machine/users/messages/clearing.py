@@ -59,13 +59,15 @@ def clear(space: UserSpace, request: ClearConversationRequest) -> Steps:
     for row_key in pending_keys:
         last = max(last, _clear_pending(space, request, row_key))
         yield 0
-    last = max(last, (yield from _clear_queues(space, request, devices)))
+    last_queued, has_rest = yield from _clear_queues(space, request, devices)
+    last = max(last, last_queued)
     # Also if nothing was removed: an acknowledged message without history could return through an edit.
     cleared_rows.add(space, user_id, (peer_id, group_id), last, request.through_revision or space.revision)
     if last:
         journal.add(space, place.owner, place.name, journal.RESET)
         push_feed.note_removal(space, user_id, place.name)
-        event = fanout.new_event(space, user_id, request.device_id, peer_id, group_id)
+        # The clearing device needs the event too if it can still receive cleared messages.
+        event = fanout.new_event(space, user_id, "" if has_rest else request.device_id, peer_id, group_id)
         event.event.cleared.through_revision = last
         space.note_own_write(user_id, request.device_id, (peer_id, group_id))
         order = Order(collapse_key=collapse_keys.internal("clear", peer_id, group_id))
@@ -104,9 +106,10 @@ def _clear_pending(space: UserSpace, request: ClearConversationRequest, row_key:
 
 def _clear_queues(
     space: UserSpace, request: ClearConversationRequest, devices: list[Device]
-) -> Generator[int, None, int]:
-    """Removes the queued and dead-lettered messages and their edits. Returns the last one's revision or, if
-    the removal continues later, an upper bound. Scheduled messages count as later ones."""
+) -> Generator[int, None, tuple[int, bool]]:
+    """Removes the queued and dead-lettered messages and their edits. Returns the last one's revision, and
+    whether the removal continues later, which makes that an upper bound. Scheduled messages count as later
+    ones."""
     removal = Removal(space, request.user_id, QueueRemovalRow(clearing=request))
     for device in devices:
         queue = keys.queue_key(*device)
@@ -115,8 +118,8 @@ def _clear_queues(
         dead = keys.dead_letter_key(queue, 0), keys.dead_letter_key(queue, row.next_seq)
         yield from removal.visit(device[1], [queued, dead])
     if removal.close(space.revision):
-        return min(space.revision, request.through_revision or _ALL)
-    return removal.last_revision
+        return min(space.revision, request.through_revision or _ALL), True
+    return removal.last_revision, False
 
 
 def _match(_: UserSpace, request: ClearConversationRequest, entry: EntryRow, message: Message) -> int:

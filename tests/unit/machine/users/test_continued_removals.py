@@ -53,6 +53,16 @@ def test_clearing_a_long_queue(store: HistoryStore) -> None:
     assert store.findings() == []
 
 
+@pytest.mark.parametrize(("count", "events"), [(1, 0), (COUNT, 1)])
+def test_the_clearing_device_gets_the_event_if_copies_remain(
+    store: HistoryStore, count: int, events: int
+) -> None:
+    for number in range(count):
+        store.post("ada", "bob", f"old{number}")
+    store.clear("bob", "ada")
+    assert sum(each.message.event.HasField("cleared") for each in store.live("bob", "phone")) == events
+
+
 def test_a_device_can_be_removed_while_its_queue_is_cleared(store: HistoryStore) -> None:
     for number in range(COUNT):
         store.post("ada", "bob", f"old{number}")
