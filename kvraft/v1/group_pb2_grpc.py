@@ -113,8 +113,9 @@ class GroupServiceServicer:
     def AddGroupMembers(self, request, context):
         """Adds members atomically in one revision. Requires a group admin or owner. Existing members keep
         their roles. Fails if a user is unknown or would be in more than 1,000 groups. Exceeding 1,000
-        members, or 100,000 in a channel, returns RESOURCE_EXHAUSTED with reason GROUP_FULL. Any user can
-        join an `open` channel, as the actor and the only one of `user_ids`.
+        members, or 100,000 in a channel, returns RESOURCE_EXHAUSTED with reason GROUP_FULL. An end user can
+        add others only up to 1,000 members. Any user can join an `open` channel, as the actor and the only
+        one of `user_ids`.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')

@@ -7,6 +7,7 @@ import asyncio
 import pytest
 
 from kvraft.machine.users.core import channel_rows, outbox
+from kvraft.machine.users.queues import queues
 from kvraft.v1 import group_pb2
 from tests.sim.catching_seeds import search
 from tests.sim.cells import channels, rollbacks
@@ -54,6 +55,12 @@ async def create(chat: Story, member_ids: list[str] = OTHERS) -> None:
 
 async def subscribe(chat: Story, user_id: str) -> None:
     await chat.site.apply(0, add_group_members={"group_id": "team", "user_ids": [user_id]})
+
+
+def queued(chat: Story, user_id: str) -> dict[int, str]:
+    """Returns the IDs of the channel's posts, edits and deletions in a queue, by sequence number."""
+    found = queues.live_after(chat.state_of(user_id), user_id, "phone", 0, 0)
+    return {each.seq: each.message.message_id for each in found if each.message.sender_id == ANN}
 
 
 @story
@@ -107,6 +114,41 @@ async def test_a_restored_channel_finishes_its_posts_without_duplicates(chat: St
     for user_id in OTHERS:
         assert chat.received(user_id) == ["one", "two", "three", "four"]
         assert await chat.team_history(user_id) == ["one", "two", "three", "four"]
+
+
+@story
+async def test_a_restored_channel_repeats_no_change_and_no_post_without_history(chat: Story) -> None:
+    await create(chat)
+    await chat.post(ANN, "edited", "deleted")
+    await channels.delivered(chat.world)
+    names = {"sender_id": ANN, "group_id": "team"}
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(channels.timers, "WORK_MAX", 0)  # no timer fires
+        await chat.site.apply(0, send_message=chat.request(ANN, "team", "brief", keep_history=False))
+        await chat.site.apply(0, edit_message=names | {"message_id": "edited", "payload": b"new"})
+        await chat.site.apply(0, delete_message=names | {"message_id": "deleted"})
+        backup = rollbacks.back_up(chat.world, 0)
+    await channels.delivered(chat.world)
+    before = queued(chat, BOB)
+    assert len(before) == 4
+    await chat.roll_back(0, backup)
+    await channels.delivered(chat.world)
+    assert queued(chat, BOB) == before
+    for user_id in OTHERS:
+        assert chat.received(user_id) == ["edited", "brief"]
+
+
+@story
+async def test_the_retry_of_a_lost_post_without_history_arrives_once(chat: Story) -> None:
+    await create(chat)
+    backup = await chat.back_up(0)
+    await chat.send(ANN, "team", "brief", keep_history=False)
+    await channels.delivered(chat.world)
+    await chat.roll_back(0, backup)
+    await chat.send(ANN, "team", "brief", keep_history=False)
+    await channels.delivered(chat.world)
+    for user_id in OTHERS:
+        assert chat.received(user_id) == ["brief"]
 
 
 @story

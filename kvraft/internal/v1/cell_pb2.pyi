@@ -485,7 +485,7 @@ class OutboxEntry(_message.Message):
     def __init__(self, source: _Optional[int] = ..., destination: _Optional[int] = ..., seq: _Optional[int] = ..., effect: _Optional[_Union[Effect, _Mapping]] = ..., is_urgent: _Optional[bool] = ..., previous_seq: _Optional[int] = ...) -> None: ...
 
 class Effect(_message.Message):
-    __slots__ = ("owner_ids", "revision", "clock_ms", "message", "body_id", "incarnations", "has_copy", "enqueue", "keep_for_sender", "marker", "joined", "left", "erased", "change", "reaction", "reaction_erasure", "sessions", "revocations", "media_share", "media_withdrawal", "media_unlink", "media_reader", "feed_entry", "feed_erasure", "keys_changed", "directory_changed", "erasure", "erased_user", "log_floor_request", "log_floor", "cancellation", "media_removal", "media_probe", "media_release", "media_revocation", "media_deletion", "disappearance", "claim_token", "unclaim_token", "release_token", "claim_old_tokens", "group_changed", "group_announced", "membership", "flush", "blocked", "dropped", "imported_user", "direct_import", "group_import", "backfill", "restored_post")
+    __slots__ = ("owner_ids", "revision", "clock_ms", "message", "body_id", "incarnations", "has_copy", "enqueue", "keep_for_sender", "marker", "joined", "left", "erased", "change", "reaction", "reaction_erasure", "sessions", "revocations", "media_share", "media_withdrawal", "media_unlink", "media_reader", "feed_entry", "feed_erasure", "keys_changed", "directory_changed", "erasure", "erased_user", "log_floor_request", "log_floor", "cancellation", "media_removal", "media_probe", "media_release", "media_revocation", "media_deletion", "disappearance", "claim_token", "unclaim_token", "release_token", "claim_old_tokens", "group_changed", "group_announced", "membership", "flush", "blocked", "dropped", "imported_user", "direct_import", "group_import", "backfill", "channel_post")
     class ImportedEntry(_message.Message):
         __slots__ = ("revision", "sender_id", "message_id", "encoded", "number", "floor_revision")
         REVISION_FIELD_NUMBER: _ClassVar[int]
@@ -718,7 +718,7 @@ class Effect(_message.Message):
         through_ms: int
         def __init__(self, user_id: _Optional[str] = ..., slot: _Optional[bytes] = ..., through_ms: _Optional[int] = ...) -> None: ...
     class Change(_message.Message):
-        __slots__ = ("payloads", "accept_ms", "due_ms", "expire_ms", "is_kept", "max_age_ms", "is_repeated")
+        __slots__ = ("payloads", "accept_ms", "due_ms", "expire_ms", "is_kept", "max_age_ms", "is_repeated", "is_broadcast")
         PAYLOADS_FIELD_NUMBER: _ClassVar[int]
         ACCEPT_MS_FIELD_NUMBER: _ClassVar[int]
         DUE_MS_FIELD_NUMBER: _ClassVar[int]
@@ -726,6 +726,7 @@ class Effect(_message.Message):
         IS_KEPT_FIELD_NUMBER: _ClassVar[int]
         MAX_AGE_MS_FIELD_NUMBER: _ClassVar[int]
         IS_REPEATED_FIELD_NUMBER: _ClassVar[int]
+        IS_BROADCAST_FIELD_NUMBER: _ClassVar[int]
         payloads: _containers.RepeatedCompositeFieldContainer[StateRow]
         accept_ms: int
         due_ms: int
@@ -733,7 +734,8 @@ class Effect(_message.Message):
         is_kept: bool
         max_age_ms: int
         is_repeated: bool
-        def __init__(self, payloads: _Optional[_Iterable[_Union[StateRow, _Mapping]]] = ..., accept_ms: _Optional[int] = ..., due_ms: _Optional[int] = ..., expire_ms: _Optional[int] = ..., is_kept: _Optional[bool] = ..., max_age_ms: _Optional[int] = ..., is_repeated: _Optional[bool] = ...) -> None: ...
+        is_broadcast: bool
+        def __init__(self, payloads: _Optional[_Iterable[_Union[StateRow, _Mapping]]] = ..., accept_ms: _Optional[int] = ..., due_ms: _Optional[int] = ..., expire_ms: _Optional[int] = ..., is_kept: _Optional[bool] = ..., max_age_ms: _Optional[int] = ..., is_repeated: _Optional[bool] = ..., is_broadcast: _Optional[bool] = ...) -> None: ...
     class SessionChanges(_message.Message):
         __slots__ = ("rows", "previous")
         ROWS_FIELD_NUMBER: _ClassVar[int]
@@ -792,7 +794,7 @@ class Effect(_message.Message):
     DIRECT_IMPORT_FIELD_NUMBER: _ClassVar[int]
     GROUP_IMPORT_FIELD_NUMBER: _ClassVar[int]
     BACKFILL_FIELD_NUMBER: _ClassVar[int]
-    RESTORED_POST_FIELD_NUMBER: _ClassVar[int]
+    CHANNEL_POST_FIELD_NUMBER: _ClassVar[int]
     owner_ids: _containers.RepeatedScalarFieldContainer[str]
     revision: int
     clock_ms: int
@@ -844,5 +846,5 @@ class Effect(_message.Message):
     direct_import: Effect.DirectImport
     group_import: Effect.GroupImport
     backfill: Effect.Membership
-    restored_post: Effect.Enqueue
-    def __init__(self, owner_ids: _Optional[_Iterable[str]] = ..., revision: _Optional[int] = ..., clock_ms: _Optional[int] = ..., message: _Optional[bytes] = ..., body_id: _Optional[int] = ..., incarnations: _Optional[_Iterable[int]] = ..., has_copy: _Optional[bool] = ..., enqueue: _Optional[_Union[Effect.Enqueue, _Mapping]] = ..., keep_for_sender: _Optional[bool] = ..., marker: _Optional[_Union[Effect.Marker, _Mapping]] = ..., joined: _Optional[str] = ..., left: _Optional[str] = ..., erased: _Optional[_Union[Effect.Erased, _Mapping]] = ..., change: _Optional[_Union[Effect.Change, _Mapping]] = ..., reaction: _Optional[bool] = ..., reaction_erasure: _Optional[_Union[Effect.ReactionErasure, _Mapping]] = ..., sessions: _Optional[_Union[Effect.SessionChanges, _Mapping]] = ..., revocations: _Optional[_Union[RowsCommand, _Mapping]] = ..., media_share: _Optional[_Union[Effect.MediaShare, _Mapping]] = ..., media_withdrawal: _Optional[_Union[Effect.MediaShare, _Mapping]] = ..., media_unlink: _Optional[bytes] = ..., media_reader: _Optional[bool] = ..., feed_entry: _Optional[bytes] = ..., feed_erasure: _Optional[_Union[Effect.FeedErasure, _Mapping]] = ..., keys_changed: _Optional[_Union[Effect.DirectoryChange, _Mapping]] = ..., directory_changed: _Optional[_Union[Effect.DirectoryChange, _Mapping]] = ..., erasure: _Optional[bool] = ..., erased_user: _Optional[_Union[ErasedUser, _Mapping]] = ..., log_floor_request: _Optional[str] = ..., log_floor: _Optional[_Union[Effect.LogFloor, _Mapping]] = ..., cancellation: _Optional[_Union[Effect.Cancellation, _Mapping]] = ..., media_removal: _Optional[_Union[Effect.MediaCopies, _Mapping]] = ..., media_probe: _Optional[_Union[Effect.MediaCopies, _Mapping]] = ..., media_release: _Optional[_Union[Effect.MediaCopies, _Mapping]] = ..., media_revocation: _Optional[_Union[Effect.MediaCopies, _Mapping]] = ..., media_deletion: _Optional[_Union[Effect.MediaShare, _Mapping]] = ..., disappearance: _Optional[_Union[Effect.Disappearance, _Mapping]] = ..., claim_token: _Optional[_Union[Effect.TokenClaim, _Mapping]] = ..., unclaim_token: _Optional[_Union[Effect.TokenClaim, _Mapping]] = ..., release_token: _Optional[_Union[Effect.TokenClaim, _Mapping]] = ..., claim_old_tokens: _Optional[bool] = ..., group_changed: _Optional[str] = ..., group_announced: _Optional[str] = ..., membership: _Optional[_Union[Effect.Membership, _Mapping]] = ..., flush: _Optional[bool] = ..., blocked: _Optional[bool] = ..., dropped: _Optional[_Union[Effect.Dropped, _Mapping]] = ..., imported_user: _Optional[bool] = ..., direct_import: _Optional[_Union[Effect.DirectImport, _Mapping]] = ..., group_import: _Optional[_Union[Effect.GroupImport, _Mapping]] = ..., backfill: _Optional[_Union[Effect.Membership, _Mapping]] = ..., restored_post: _Optional[_Union[Effect.Enqueue, _Mapping]] = ...) -> None: ...
+    channel_post: Effect.Enqueue
+    def __init__(self, owner_ids: _Optional[_Iterable[str]] = ..., revision: _Optional[int] = ..., clock_ms: _Optional[int] = ..., message: _Optional[bytes] = ..., body_id: _Optional[int] = ..., incarnations: _Optional[_Iterable[int]] = ..., has_copy: _Optional[bool] = ..., enqueue: _Optional[_Union[Effect.Enqueue, _Mapping]] = ..., keep_for_sender: _Optional[bool] = ..., marker: _Optional[_Union[Effect.Marker, _Mapping]] = ..., joined: _Optional[str] = ..., left: _Optional[str] = ..., erased: _Optional[_Union[Effect.Erased, _Mapping]] = ..., change: _Optional[_Union[Effect.Change, _Mapping]] = ..., reaction: _Optional[bool] = ..., reaction_erasure: _Optional[_Union[Effect.ReactionErasure, _Mapping]] = ..., sessions: _Optional[_Union[Effect.SessionChanges, _Mapping]] = ..., revocations: _Optional[_Union[RowsCommand, _Mapping]] = ..., media_share: _Optional[_Union[Effect.MediaShare, _Mapping]] = ..., media_withdrawal: _Optional[_Union[Effect.MediaShare, _Mapping]] = ..., media_unlink: _Optional[bytes] = ..., media_reader: _Optional[bool] = ..., feed_entry: _Optional[bytes] = ..., feed_erasure: _Optional[_Union[Effect.FeedErasure, _Mapping]] = ..., keys_changed: _Optional[_Union[Effect.DirectoryChange, _Mapping]] = ..., directory_changed: _Optional[_Union[Effect.DirectoryChange, _Mapping]] = ..., erasure: _Optional[bool] = ..., erased_user: _Optional[_Union[ErasedUser, _Mapping]] = ..., log_floor_request: _Optional[str] = ..., log_floor: _Optional[_Union[Effect.LogFloor, _Mapping]] = ..., cancellation: _Optional[_Union[Effect.Cancellation, _Mapping]] = ..., media_removal: _Optional[_Union[Effect.MediaCopies, _Mapping]] = ..., media_probe: _Optional[_Union[Effect.MediaCopies, _Mapping]] = ..., media_release: _Optional[_Union[Effect.MediaCopies, _Mapping]] = ..., media_revocation: _Optional[_Union[Effect.MediaCopies, _Mapping]] = ..., media_deletion: _Optional[_Union[Effect.MediaShare, _Mapping]] = ..., disappearance: _Optional[_Union[Effect.Disappearance, _Mapping]] = ..., claim_token: _Optional[_Union[Effect.TokenClaim, _Mapping]] = ..., unclaim_token: _Optional[_Union[Effect.TokenClaim, _Mapping]] = ..., release_token: _Optional[_Union[Effect.TokenClaim, _Mapping]] = ..., claim_old_tokens: _Optional[bool] = ..., group_changed: _Optional[str] = ..., group_announced: _Optional[str] = ..., membership: _Optional[_Union[Effect.Membership, _Mapping]] = ..., flush: _Optional[bool] = ..., blocked: _Optional[bool] = ..., dropped: _Optional[_Union[Effect.Dropped, _Mapping]] = ..., imported_user: _Optional[bool] = ..., direct_import: _Optional[_Union[Effect.DirectImport, _Mapping]] = ..., group_import: _Optional[_Union[Effect.GroupImport, _Mapping]] = ..., backfill: _Optional[_Union[Effect.Membership, _Mapping]] = ..., channel_post: _Optional[_Union[Effect.Enqueue, _Mapping]] = ...) -> None: ...

@@ -71,7 +71,7 @@ def _store(space: UserSpace, row_key: bytes, row: bytes, previous: bytes | None)
 def receive(space: UserSpace, entry: Delivery, effect: Posted, arrival_revision: int) -> Iterable[int]:
     """Like `effects.receive`, but gives no user a message that the channel of `entry` has brought before."""
     message = effect.message
-    if message is not None and effect.kind in ("enqueue", "keep_for_sender"):
+    if message is not None and effect.kind in ("enqueue", "keep_for_sender", "channel_post"):
         is_send = message.content_type != CONTENT_TYPE_EVENT and not message.has_receipt
         if (
             is_send
@@ -143,6 +143,9 @@ def _receive_retry(
         own = Effect()
         own.CopyFrom(effect)
         own.owner_ids[:], own.incarnations[:] = [user_id], effect.incarnations[at : at + 1]
+        if user_id in earlier and effect.HasField("channel_post"):
+            yield from _supersede(space, user_id, effect, message, earlier[user_id])
+            continue  # it has no history, so no view changes
         if user_id in earlier and effect.keep_for_sender:
             if not _remove_entry(space, effect, message, earlier[user_id]):
                 continue

@@ -75,7 +75,7 @@ def exists(state: StateReader, clock_ms: int, level: int) -> bool:
 def work_ahead(space: UserSpace) -> int:
     """Returns the work to announce before `process` (`registry.Steps`)."""
     found = list(islice(due_index.until(space.state, space.clock_ms), _ESTIMATED_QUEUES_MAX + 1))
-    has_broadcasts = any(channel_rows.busy(space.state, space.clock_ms))
+    has_broadcasts = any(channel_rows.busy(space.state))
     if len(found) > _ESTIMATED_QUEUES_MAX or has_broadcasts or erasing.next_user(space.state) is not None:
         return work.COMMAND_WORK_MAX
     of_queues = sum(queues.work_of(queues.find(space.state, *device)) for device in found)

@@ -451,7 +451,7 @@ class Replica:
 
     def start_broadcasts(self) -> None:
         """Makes the expiry check due if a channel has something to deliver."""
-        if self.leads and any(channel_rows.busy(self.state, self.machine.clock_ms)):
+        if self.leads and any(channel_rows.busy(self.state)):
             self._expiry.due_ms = 0
 
     def _run_timers(self, now_ms: int, wall_ms: int) -> None:

@@ -146,7 +146,7 @@ def _push_age(seen: NodeSample) -> Value:
 
 def _pending_posts(seen: NodeSample) -> Value:
     state = seen.node.state
-    return sum(channel_rows.find(state, each).count for each in channel_rows.busy(state, seen.node.clock_ms))
+    return sum(channel_rows.find(state, each).count for each in channel_rows.busy(state))
 
 
 def _subscriptions(value_of: Callable[[backlog.Backlog, int], float]) -> Callable[[NodeSample], Labelled]:

@@ -42,8 +42,8 @@ def take_small_steps(patch: pytest.MonkeyPatch) -> None:
 async def delivered(world: World) -> None:
     """Waits until no cell has a broadcast or an outbox entry."""
     for _ in range(10 * REST_S_MAX):
-        cells = [(each.state, each.time_ms() + 1_000) for each in world.cells]
-        if not any(any(channel_rows.busy(*each)) or any(outbox.waiting(each[0])) for each in cells):
+        states = [each.state for each in world.cells]
+        if not any(any(channel_rows.busy(each)) or any(outbox.waiting(each)) for each in states):
             return
         await asyncio.sleep(0.1)
     raise Violation("the channel does not come to rest")

@@ -36,6 +36,7 @@ from kvraft.machine.users.accounts import gateway_leases
 from kvraft.machine.users.auth import revocations
 from kvraft.machine.users.core import calendar_time, effects, erasing, fingerprints, outbox, timers
 from kvraft.machine.users.groups import backfill, broadcasts, repairs
+from kvraft.machine.users.history import history
 from kvraft.machine.users.messages import permissions, reactions, read_markers
 from kvraft.machine.users.queues import bodies
 from kvraft.node.cells import courier, host, leading, mover, parts, rejoin, remote_rows, routed_write
@@ -622,14 +623,19 @@ OUTCOME_MUTANTS = (
 )
 """These show in `outcomes`."""
 
+_REPEATABLE_VIEW = _edit(history, "extend_view", "view.last_number != before", "view.last_number < before")
+"""Lets a repeated post reach the checker. It would otherwise fail an assertion of the state on most seeds."""
+
 CHANNEL_MUTANTS = (
     _mutant(
         "exactly once: a step begins at the last reader of the previous one",
         _edit(broadcasts, "_advance", "rows[-1][0][len(prefix) :]", "rows[0][0][len(prefix) :]"),
+        _REPEATABLE_VIEW,
     ),
     _mutant(
         "exactly once: an author is served again in their turn",
         _edit(broadcasts._Broadcast, "is_for", "self.number < reader.next_number", "False"),
+        _REPEATABLE_VIEW,
     ),
     _mutant(
         "order: an author catches up with the newest post first",
@@ -660,7 +666,7 @@ CHANNEL_MUTANTS = (
 RESTORED_CHANNEL_MUTANTS = (
     _mutant(
         "a restored channel repeats its posts",
-        _edit(broadcasts._Broadcast, "send", "self._precedes_restore(space)", "False"),
+        _edit(broadcasts._Broadcast, "send", "self._needs_deduplication(space)", "False"),
     ),
     _mutant(
         "a repair overtakes the pending posts",

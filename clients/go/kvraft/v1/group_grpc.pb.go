@@ -59,8 +59,9 @@ type GroupServiceClient interface {
 	DeleteGroup(ctx context.Context, in *DeleteGroupRequest, opts ...grpc.CallOption) (*DeleteGroupResponse, error)
 	// Adds members atomically in one revision. Requires a group admin or owner. Existing members keep
 	// their roles. Fails if a user is unknown or would be in more than 1,000 groups. Exceeding 1,000
-	// members, or 100,000 in a channel, returns RESOURCE_EXHAUSTED with reason GROUP_FULL. Any user can
-	// join an `open` channel, as the actor and the only one of `user_ids`.
+	// members, or 100,000 in a channel, returns RESOURCE_EXHAUSTED with reason GROUP_FULL. An end user can
+	// add others only up to 1,000 members. Any user can join an `open` channel, as the actor and the only
+	// one of `user_ids`.
 	AddGroupMembers(ctx context.Context, in *AddGroupMembersRequest, opts ...grpc.CallOption) (*AddGroupMembersResponse, error)
 	// Removes members, skipping users who are not in the group. Admins can remove ordinary members,
 	// and owners can remove anyone. Users can always remove themselves, even if they have already
@@ -217,8 +218,9 @@ type GroupServiceServer interface {
 	DeleteGroup(context.Context, *DeleteGroupRequest) (*DeleteGroupResponse, error)
 	// Adds members atomically in one revision. Requires a group admin or owner. Existing members keep
 	// their roles. Fails if a user is unknown or would be in more than 1,000 groups. Exceeding 1,000
-	// members, or 100,000 in a channel, returns RESOURCE_EXHAUSTED with reason GROUP_FULL. Any user can
-	// join an `open` channel, as the actor and the only one of `user_ids`.
+	// members, or 100,000 in a channel, returns RESOURCE_EXHAUSTED with reason GROUP_FULL. An end user can
+	// add others only up to 1,000 members. Any user can join an `open` channel, as the actor and the only
+	// one of `user_ids`.
 	AddGroupMembers(context.Context, *AddGroupMembersRequest) (*AddGroupMembersResponse, error)
 	// Removes members, skipping users who are not in the group. Admins can remove ordinary members,
 	// and owners can remove anyone. Users can always remove themselves, even if they have already

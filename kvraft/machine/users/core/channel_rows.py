@@ -5,6 +5,7 @@
     04 <S> 02 <group> 00 f                   a `ChannelRow`, which a deletion removes last
     04 <S> 02 <group> 00 f <number>          the `Effect` of an unfinished broadcast
     04 <S> 02 <group> 00 r <S> <user>        the roster: a `Reader` for each member and former member
+    04 <S> 01 <user> 00 a2 <digest 16>       the last broadcast that a user has received, by its channel's ID
 
 The roster is ordered by slot, so a step writes neighboring rows, and posts one outbox entry for each shard.
 """
@@ -12,22 +13,31 @@ The roster is ordered by slot, so a step writes neighboring rows, and posts one 
 from __future__ import annotations
 
 import struct
-from collections.abc import Iterator
+from collections.abc import Generator, Iterable, Iterator
+from hashlib import blake2b
 from typing import NamedTuple
 
 from kvraft.internal.v1 import cell_pb2
 from kvraft.internal.v1.row_pb2 import ChannelRow
 from kvraft.machine import plain
-from kvraft.machine.keys import prefix_end
-from kvraft.machine.users.core import keys, timers
+from kvraft.machine.keys import BACKGROUND, prefix_end, timer_key
+from kvraft.machine.users.core import keys, placement, timers
 from kvraft.machine.users.core.effects import Effect
 from kvraft.machine.users.core.space import UserSpace
 from kvraft.storage.interfaces import StateReader
 
 ADMINS, BROADCASTS, ROSTER = b"a", b"f", b"r"
 TIMER = b"f"
+NEVER_MS = BACKGROUND - 1
+"""The deadline of a busy channel's second timer, which only lists it apart from the due timers."""
+RECEIVED = RECEIVED_TIMER = b"\xa2"
 SLOT_BYTES = 2
 _READER = struct.Struct(">QQQ")
+_RECEIVED = struct.Struct(">QQ")
+"""The deadline of the row's timer, and the revision of the broadcast."""
+_DAY_MS = 86_400_000
+_RECEIVED_DAYS = 31
+"""Longer than a queue keeps a message by default."""
 
 
 class Reader(NamedTuple):
@@ -63,13 +73,14 @@ def put(space: UserSpace, group_id: str, channel: ChannelRow) -> None:
     """Writes a channel's row, with a timer that is due at once if it has broadcasts."""
     due_ms = space.clock_ms if channel.count else 0
     timers.move(space, channel.due_ms, due_ms, TIMER, key(group_id))
+    space.write(timer_key(NEVER_MS, TIMER, key(group_id)), b"" if channel.count else None)
     channel.due_ms = due_ms
     space.write(key(group_id), channel.SerializeToString(deterministic=True))
 
 
-def busy(state: StateReader, clock_ms: int) -> Iterator[str]:
+def busy(state: StateReader) -> Iterator[str]:
     """Yields the IDs of this cell's channels that have broadcasts."""
-    return map(keys.owner_of_row, timers.due_rows(state, clock_ms, TIMER))
+    return map(keys.owner_of_row, timers.rows_at(state, NEVER_MS))
 
 
 def admin_key(group_id: str, user_id: str = "") -> bytes:
@@ -133,3 +144,30 @@ def add_broadcast(space: UserSpace, group_id: str, effect: Effect) -> None:
     channel.count += 1
     put(space, group_id, channel)
     space.touched.cells = True  # the leader begins at once
+
+
+def note_received(
+    space: UserSpace, user_ids: Iterable[str], effect: Effect
+) -> Generator[int, None, list[str]]:
+    """Records that users receive a broadcast, in steps. Returns those who have not had it before.
+
+    A channel whose cell is restored alone loses its progress, and repeats the unfinished broadcasts."""
+    if not placement.is_sharded(space):
+        return list(user_ids)
+    due_ms = timers.in_background((space.clock_ms // _DAY_MS + _RECEIVED_DAYS) * _DAY_MS)
+    digest, lacking = blake2b(effect.message.group_id.encode(), digest_size=16).digest(), []
+    for user_id in user_ids:
+        row_key = keys.user_key(user_id) + RECEIVED + digest
+        previous = space.get(row_key)
+        before_ms, revision = _RECEIVED.unpack(previous) if previous else (0, 0)
+        if revision < effect.revision and space.get(keys.user_key(user_id)) is not None:
+            space.put(row_key, _RECEIVED.pack(due_ms, effect.revision), previous)
+            timers.move(space, before_ms, due_ms, RECEIVED_TIMER, row_key)
+            lacking.append(user_id)
+        yield 0
+    return lacking
+
+
+def received_deadline(row: bytes) -> int:
+    due_ms: int = _RECEIVED.unpack(row)[0]
+    return due_ms

@@ -222,7 +222,8 @@ def _has_deadline(space: UserSpace, posted: Posted) -> bool:
         return (
             bool(posted.message and posted.message.disappear_ms) and space.level >= features.LEAD_IN_HISTORY
         )
-    if posted.kind == "enqueue" or (posted.kind == "change" and space.level >= features.LEAD_IN_HISTORY):
+    is_change = posted.kind == "change" and space.level >= features.LEAD_IN_HISTORY
+    if is_change or posted.kind in ("enqueue", "channel_post"):
         return bool(posted.body.due_ms or posted.body.expire_ms)
     return False
 

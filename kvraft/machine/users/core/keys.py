@@ -25,6 +25,7 @@
     04 <S> 01 <user> 00 s <device>              their sessions
     04 <S> 01 <user> 00 x <digest 16>           what they have cleared of a conversation (`cleared_rows`)
     04 <S> 01 <user> 00 y <device> 00           the messages that a device did not acknowledge (`outcomes`)
+    04 <S> 01 <user> 00 a2 <digest 16>          their last broadcast of a channel (`channel_rows`)
     04 <S> 02 <group> 00                        a group
     04 <S> 02 <group> 00 a, f, r                those of a channel (`channel_rows`)
     04 <S> 02 <group> 00 k                      the version of its device directory (`directory`)

@@ -30,7 +30,7 @@ from kvraft.storage.interfaces import StateReader
 
 APPLIED_AT_ONCE_MAX = 1_000
 """Pending effects of up to 4 KiB that a read applies without waiting. Its time grows with their number."""
-_VISIBLE = ("keep_for_sender", "change", "joined", "backfill", "left")
+_VISIBLE = ("keep_for_sender", "change", "channel_post", "joined", "backfill", "left")
 _MARKERS = b"\xff"
 _DECODING_WORK = 4
 """The cost of decoding a pending effect and its message."""

@@ -79,10 +79,10 @@ def first_due_ms(state: StateReader, clock_ms: int) -> int | None:
     return None
 
 
-def due_rows(state: StateReader, clock_ms: int, kind: bytes) -> Iterator[bytes]:
-    """Yields the row keys of the timers of one kind that the next command may fire."""
-    due = (parts(timer) for timer, _ in islice(_due(state, clock_ms), _TIMERS_MAX))
-    return (row_key for _, found, row_key in due if found == kind)
+def rows_at(state: StateReader, due_ms: int) -> Iterator[bytes]:
+    """Yields the row keys of the served shards' timers with one deadline."""
+    prefix = TIMERS + due_ms.to_bytes(8)
+    return (parts(timer)[2] for timer, _ in shards.served(state).scan(prefix, prefix_end(prefix)))
 
 
 def has_due(state: StateReader, clock_ms: int) -> bool:

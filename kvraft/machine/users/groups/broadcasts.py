@@ -52,27 +52,32 @@ class _Broadcast:
         posted = self._posted
         effect = Effect(space, posted.kind, posted.body, posted.message)
         effect.revision, effect.clock_ms, effect.is_delayed = posted.revision, posted.clock_ms, True
-        if self.stored.enqueue.log_number and self._precedes_restore(space):
-            effect.kind, effect.body = "restored_post", self.stored.enqueue
+        if posted.kind == "enqueue" and self._needs_deduplication(space):
+            effect.kind, effect.body = "channel_post", self.stored.enqueue
         return Route(space, self.group_id, user_ids).send(effect)
 
-    def _precedes_restore(self, space: UserSpace) -> bool:
+    def _needs_deduplication(self, space: UserSpace) -> bool:
+        """A member's view records a post with history in any case, so that needs it only after a restore."""
         if not placement.is_sharded(space):
-            return False  # the members' queues were restored with the channel
+            return False  # the members' queues are restored with the channel
         restore = placement.restore_row(space.state, placement.shard_of(self.group_id))
-        return self.stored.revision < restore.incarnation
+        return not self.stored.enqueue.log_number or self.stored.revision < restore.incarnation
 
 
-@effects.handler("restored_post", for_users=True)
-def _receive_restored(space: UserSpace, user_ids: Sequence[str], effect: Effect) -> Iterable[int]:
-    """Queues a post for the users whom it had not reached when the channel's cell lost its progress."""
-    group_id, lacking = effect.message.group_id, []
-    for user_id in user_ids:
-        view = space.get(history_rows.group_view(user_id, group_id).thread())
-        if history_rows.decode_thread(view or b"").last_revision < effect.revision:
-            lacking.append(user_id)
+@effects.handler("channel_post", for_users=True)
+def _receive_once(space: UserSpace, user_ids: Sequence[str], effect: Effect) -> Iterator[int]:
+    """Queues a post, except for the users whom it had reached before the channel's cell lost its progress."""
+    if effect.body.log_number:
+        lacking = [each for each in user_ids if not _is_in_view(space, each, effect)]
+    else:
+        lacking = yield from channel_rows.note_received(space, user_ids, effect)
     effect.kind, effect.body = "enqueue", plain.posted(cell_pb2.Effect(enqueue=effect.body)).body
-    return fanout.receive_in_steps(space, lacking, effect)
+    yield from fanout.receive_in_steps(space, lacking, effect)
+
+
+def _is_in_view(space: UserSpace, user_id: str, post: Effect) -> bool:
+    view = space.get(history_rows.group_view(user_id, post.message.group_id).thread())
+    return history_rows.decode_thread(view or b"").last_revision >= post.revision
 
 
 def refusal(space: UserSpace, group_id: str) -> Failed | None:
@@ -176,6 +181,15 @@ _TIMER = Timer(
     _continue,
     lambda row_key: row_key == keys.owner_prefix(row_key) + channel_rows.BROADCASTS,
 )
-Kind(keys.RowKind.GROUP, channel_rows.BROADCASTS, "groups", [_TIMER]).declare()
+_LISTING = _TIMER._replace(
+    deadline=lambda row: channel_rows.NEVER_MS if ChannelRow.FromString(row).count else None
+)
+_RECEIVED_TIMER = Timer(
+    channel_rows.RECEIVED_TIMER,
+    channel_rows.received_deadline,
+    lambda space, row_key: space.write(row_key, None),
+)
+Kind(keys.RowKind.USER, channel_rows.RECEIVED, "queues", [_RECEIVED_TIMER]).declare()
+Kind(keys.RowKind.GROUP, channel_rows.BROADCASTS, "groups", [_TIMER, _LISTING]).declare()
 Kind(keys.RowKind.GROUP, channel_rows.ADMINS, "groups").declare()
 Kind(keys.RowKind.GROUP, channel_rows.ROSTER, "groups").declare()

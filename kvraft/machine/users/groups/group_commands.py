@@ -13,6 +13,7 @@ from kvraft.api.limits import MEMBERS_MAX
 from kvraft.api.reasons import Reason
 from kvraft.internal.v1.row_pb2 import ChannelRow
 from kvraft.machine import features, work
+from kvraft.machine.caller import END_USER
 from kvraft.machine.results import Failed
 from kvraft.machine.users.accounts import settings
 from kvraft.machine.users.core import channel_rows, group_rows
@@ -174,6 +175,11 @@ def add_members(space: UserSpace, request: group_pb2.AddGroupMembersRequest) -> 
     ]
     if group.member_count + len(new) > group_rows.capacity(group):
         return Failed(Reason.GROUP_FULL)
+    # Users are added without their consent, so a channel gives an end user no more reach than a group.
+    is_invitation = bool(new) and not joins_freely and space.space.caller.name.startswith(END_USER)
+    if group.broadcast and is_invitation and group.member_count + len(new) > MEMBERS_MAX:
+        cause = f"an end user can add others to a channel only up to {MEMBERS_MAX:,} members"
+        return Failed(Reason.GROUP_FULL, metadata=(("cause", cause),))
     yield memberships.work_ahead(group, len(new))
     joined = yield from memberships.invite(space, request.group_id, new, request.actor_id)
     if isinstance(joined, Failed):

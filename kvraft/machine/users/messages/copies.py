@@ -15,7 +15,7 @@ from kvraft.machine import features, work
 from kvraft.machine.plain import Order, outgoing
 from kvraft.machine.users.accounts import blocks, fanout
 from kvraft.machine.users.changes import recording
-from kvraft.machine.users.core import effects, keys, policy
+from kvraft.machine.users.core import channel_rows, effects, keys, policy
 from kvraft.machine.users.core.effects import Effect
 from kvraft.machine.users.core.rows import Device, devices_of
 from kvraft.machine.users.core.space import UserSpace
@@ -60,6 +60,8 @@ def _receive(space: UserSpace, user_ids: Sequence[str], effect: Effect) -> Itera
         user_ids = [*user_ids, *former]
     elif not is_edit and event.sender_id in user_ids:
         recording.deleted_for_sender(space, event)
+    if effect.body.is_broadcast:
+        user_ids = yield from channel_rows.note_received(space, user_ids, effect)
     if event.sender_id in user_ids and not event.silent:
         target = event.event.edited if is_edit else event.event.deleted
         space.note_own_write(

@@ -426,6 +426,7 @@ def _change(
     effect = Effect(space, "change", order, outgoing(event))
     effect.knows_owners = not event.group_id
     if _is_in_channel(space, event):
+        order.is_broadcast = True
         channel_rows.add_broadcast(space, event.group_id, effect)
         actor_id = event.event.deleted.moderator_id or event.sender_id
         yield from broadcasts.catch_up(space, event.group_id, actor_id)

@@ -11,11 +11,12 @@ import pytest
 from kvraft.api.reasons import Reason
 from kvraft.machine.users.commands import COMMANDS
 from kvraft.machine.users.core import channel_rows, group_rows, keys, timers
-from kvraft.machine.users.groups import broadcasts
+from kvraft.machine.users.groups import broadcasts, group_commands
 from kvraft.machine.users.history import journal
 from kvraft.server.ops.metrics import METRICS
 from kvraft.v1 import admin_pb2, group_pb2, history_pb2, message_pb2
 from tests.unit.machine.users.history_store import GROUP
+from tests.unit.machine.users.message_store import DAY_MS
 from tests.unit.machine.users.test_synchronization import Store as SynchronizingStore
 from tests.unit.machine.users.test_synchronization import texts
 
@@ -34,9 +35,9 @@ class Store(SynchronizingStore):
         request = group_pb2.CreateGroupRequest(group=group, owner_id="ada", member_ids=subscribers)
         return self.do("create_group", request)
 
-    def add(self, *user_ids: str, actor_id: str = "") -> Any:
+    def add(self, *user_ids: str, actor_id: str = "", by: str = "") -> Any:
         request = group_pb2.AddGroupMembersRequest(group_id=GROUP, user_ids=user_ids, actor_id=actor_id)
-        return self.do("add_group_members", request)
+        return self.do("add_group_members", request, by)
 
     def set_role(self, user_id: str, role: group_pb2.GroupRole) -> Any:
         request = group_pb2.SetGroupMemberRoleRequest(group_id=GROUP, user_id=user_id, role=role)
@@ -174,23 +175,42 @@ def test_the_backlog_has_a_limit(store: Store, monkeypatch: pytest.MonkeyPatch) 
     assert store.delete("ada", GROUP, "one").deleted
 
 
-def test_the_metric_counts_the_pending_changes_of_all_channels(store: Store) -> None:
+def pending_posts(store: Store) -> Any:
     (metric,) = (each for each in METRICS if each.name == "kvraft_channel_pending_posts")
+    node = SimpleNamespace(state=store.state)
+    return metric.read(SimpleNamespace(node=node))
 
-    def pending() -> Any:
-        node = SimpleNamespace(state=store.state, clock_ms=store.machine.clock_ms)
-        return metric.read(SimpleNamespace(node=node))
 
+def test_the_metric_counts_the_pending_changes_of_all_channels(store: Store) -> None:
     other = {"group_id": "other", "broadcast": True}
     store.do("create_group", group_pb2.CreateGroupRequest(group=other, owner_id="ada", member_ids=["bob"]))
-    assert pending() == 0
+    assert pending_posts(store) == 0
     store.post("ada", GROUP, "one")
     store.edit("ada", GROUP, "one", "edited")
-    assert pending() == 2
+    assert pending_posts(store) == 2
     store.send(group_id="other")
-    assert pending() == 3
+    assert pending_posts(store) == 3
     store.settle()
-    assert pending() == 0
+    assert pending_posts(store) == 0
+
+
+def test_a_channel_counts_as_busy_behind_other_timers(store: Store, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(timers, "_TIMERS_MAX", 1)
+    other = {"group_id": "other", "broadcast": True}
+    store.do("create_group", group_pb2.CreateGroupRequest(group=other, owner_id="ada", member_ids=["bob"]))
+    store.post("ada", GROUP, "one")
+    store.send(group_id="other")
+    assert pending_posts(store) == 2
+
+
+def test_an_old_post_without_history_is_not_reported_as_deleted(store: Store) -> None:
+    store.send("brief", group_id=GROUP)
+    revision = store.machine.revision
+    store.settle()
+    store.pass_time(2 * DAY_MS)
+    names = {"message_id": "brief", "sender_id": "ada", "group_id": GROUP}
+    request = message_pb2.DeleteMessageRequest(revision=revision, **names)
+    assert store.refused("delete_message", request) == Reason.MESSAGE_NOT_FOUND
 
 
 def test_notices_of_changes_do_not_pile_up(store: Store) -> None:
@@ -208,6 +228,20 @@ def test_a_channel_has_its_own_limit_of_members(store: Store, monkeypatch: pytes
     assert store.add("eve").added == 1
     store.register("zed", "phone")
     assert store.add("zed") == Reason.GROUP_FULL
+
+
+def test_an_end_user_adds_no_more_members_than_to_a_group(
+    store: Store, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(group_commands, "MEMBERS_MAX", len(SUBSCRIBERS) + 2)
+    for user_id in ("yan", "zed"):
+        store.register(user_id, "phone")
+    store.update_group(open=True)
+    assert store.add("eve", actor_id="ada", by="user:ada").added == 1
+    assert store.add("zed", actor_id="ada", by="user:ada") == Reason.GROUP_FULL
+    assert store.add("zed", actor_id="zed", by="user:zed").added == 1
+    assert store.add("zed", actor_id="ada", by="user:ada").added == 0
+    assert store.add("yan", actor_id="ada", by="app").added == 1
 
 
 def _update(**fields: Any) -> group_pb2.UpdateGroupRequest:

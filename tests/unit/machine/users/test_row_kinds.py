@@ -128,6 +128,7 @@ NOT_EXPORTED = {
     b"\x80": "exists only for a user who is being erased",
     b"\x91": "digests of the IDs of imported messages, which are exported with the history",
     b"\xa1": "exists only while messages are being removed",
+    b"\xa2": "holds no ID or content",
     b"a": "an index of threads",
     b"u": "sums over threads",
     b"x": "holds no ID or content",
