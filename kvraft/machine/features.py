@@ -209,6 +209,8 @@ DROPPED_MESSAGES = 9
 """When a block ends, the sender learns which messages it has dropped."""
 DEPARTURE_TITLES = 9
 """The event of a member's departure has the group's title."""
+DEPARTURES_IN_FLIGHT = 9
+"""A user whose departure from a group has not reached them yet keeps seeing the earlier edits."""
 BUDGETS = 9
 """Work counts the bytes that a command removes or replaces, and large deletions take several commands."""
 JOB_QUEUES = 9

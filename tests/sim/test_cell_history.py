@@ -48,6 +48,21 @@ async def test_edit_is_hidden_from_a_user_whose_departure_or_block_is_in_flight(
 
 
 @chatting
+async def test_a_member_keeps_the_earlier_edits_while_their_removal_is_in_flight(chat: Chat) -> None:
+    name = {"message_id": "m", "sender_id": ANN, "group_id": "team"}
+    await chat.create_team()
+    await chat.send(ANN, "team", "m")
+    await write(chat, message_pb2.EditMessageRequest(payload=b"before", **name))
+    await chat.drain()
+    await chat.hold()
+    await write(chat, group_pb2.RemoveGroupMembersRequest(group_id="team", user_ids=[BOB]))
+    await write(chat, message_pb2.EditMessageRequest(payload=b"after", **name))
+    assert await in_team(chat, BOB) == ["before"]
+    await chat.settle()
+    assert await in_team(chat, BOB) == ["before"]
+
+
+@chatting
 async def test_a_sender_in_another_cell_learns_what_a_block_has_dropped(chat: Chat) -> None:
     async def dropped() -> dict[str, list[tuple[str, int, int]]]:
         listed = (await chat.client.read(history_pb2.ListConversationsRequest(user_id=ANN))).conversations

@@ -30,7 +30,7 @@ MUTANTS = {
     "dead letters do not expire": (dead_letters, "expire", lambda *_: 0),
     "only the oldest message counts failures": (features, "ALL_FAILURES", 10),
     "edits ignore blocks": (blocks, "rejects", lambda *_: False),
-    "former members see later edits": (versions, "as_seen", lambda _state, _view, entry, **_: entry),
+    "former members see later edits": (versions, "as_seen", lambda _state, _view, entry, *_: entry),
     "a deletion leaves the file": (media_grants, "withdraw", lambda *_: None),
     "a reused ID inherits messages": (revocations, "is_erased_since", lambda *_: False),
     "a placeholder keeps its reference": (

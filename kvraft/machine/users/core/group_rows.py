@@ -6,8 +6,10 @@ except for a channel whose last admin was erased.
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Set
+import struct
+from collections.abc import Iterable, Iterator, Set
 from functools import lru_cache
+from typing import NamedTuple
 
 from kvraft.api.limits import CHANNEL_MEMBERS_MAX, MEMBERS_MAX
 from kvraft.api.reasons import Reason
@@ -30,6 +32,32 @@ MEMBER, ADMIN, OWNER = (
     group_pb2.GROUP_ROLE_OWNER,
 )
 """Each role includes the permissions of the previous ones."""
+
+DEPARTURE_TAG = b"l"
+_MEMBERSHIP = struct.Struct(">QQQ")
+
+
+class Membership(NamedTuple):
+    """A membership that has ended (`groups.departures`)."""
+
+    join_revision: int
+    leave_revision: int
+    leave_ms: int
+
+
+def departure_key(group_id: str, user_id: str = "") -> bytes:
+    """Returns the key of a user's ended memberships in a group."""
+    return keys.group_key(group_id) + DEPARTURE_TAG + user_id.encode()
+
+
+def encode_memberships(ended: Iterable[Membership]) -> bytes:
+    """Returns the row at a `departure_key`."""
+    return b"".join([_MEMBERSHIP.pack(*each) for each in ended])
+
+
+def decode_memberships(row: bytes | None) -> list[Membership]:
+    """Decodes the row at a `departure_key`. Raises struct.error."""
+    return [Membership(*each) for each in _MEMBERSHIP.iter_unpack(row or b"")]
 
 
 def find(state: StateReader, group_id: str) -> group_pb2.Group | None:

@@ -13,17 +13,23 @@ from __future__ import annotations
 import struct
 from collections.abc import Generator, Iterator
 from itertools import islice
-from typing import NamedTuple
 
 from kvraft.api.limits import AHEAD_MS_MAX
 from kvraft.machine import features, work
 from kvraft.machine.keys import prefix_end
 from kvraft.machine.users.core import channel_rows, keys, timers
+from kvraft.machine.users.core.group_rows import (
+    DEPARTURE_TAG,
+    Membership,
+    decode_memberships,
+    departure_key,
+    encode_memberships,
+)
 from kvraft.machine.users.core.space import UserSpace
 from kvraft.machine.users.queues import queues
 from kvraft.storage.interfaces import StateReader
 
-TAG = b"l"
+TAG = DEPARTURE_TAG
 """Of both rows, and the kind of the timer."""
 NOTICE = b"N"
 KEPT_MS = AHEAD_MS_MAX
@@ -32,32 +38,14 @@ MEMBERSHIPS_MAX = 16
 """Per group and user. Beyond it, the two oldest are merged."""
 _UNPAUSED_ROWS_MAX = 250
 _PAIR = struct.Struct(">QQ")
-_MEMBERSHIP = struct.Struct(">QQQ")
-
-
-class Membership(NamedTuple):
-    """A membership that has ended."""
-
-    join_revision: int
-    leave_revision: int
-    leave_ms: int
-
-
-def _group_key(group_id: str, user_id: str = "") -> bytes:
-    return keys.group_key(group_id) + TAG + user_id.encode()
 
 
 def _user_key(user_id: str, group_id: str) -> bytes:
     return keys.user_key(user_id) + TAG + group_id.encode()
 
 
-def decode_memberships(row: bytes | None) -> list[Membership]:
-    """Decodes a group's row. Raises struct.error."""
-    return [Membership(*each) for each in _MEMBERSHIP.iter_unpack(row or b"")]
-
-
 def _store(space: UserSpace, row_key: bytes, memberships: list[Membership]) -> None:
-    previous, row = space.get(row_key), b"".join(_MEMBERSHIP.pack(*each) for each in memberships)
+    previous, row = space.get(row_key), encode_memberships(memberships)
     if row and row != previous:
         space.put(row_key, row, previous)
     elif not row and previous is not None:
@@ -67,7 +55,7 @@ def _store(space: UserSpace, row_key: bytes, memberships: list[Membership]) -> N
 def add_to_group(space: UserSpace, group_id: str, user_id: str, join_revision: int) -> None:
     """Records that a membership ends with this command."""
     if space.level >= features.MESSAGE_LIFETIME:
-        row_key = _group_key(group_id, user_id)
+        row_key = departure_key(group_id, user_id)
         ended = [
             *decode_memberships(space.get(row_key)),
             Membership(join_revision, space.revision, space.clock_ms),
@@ -81,7 +69,7 @@ def add_to_group(space: UserSpace, group_id: str, user_id: str, join_revision: i
 
 def remove_from_group(space: UserSpace, group_id: str, user_id: str, join_revision: int) -> None:
     """Forgets a user's ended memberships, up to the one that began at `join_revision`."""
-    row_key = _group_key(group_id, user_id)
+    row_key = departure_key(group_id, user_id)
     ended = decode_memberships(space.get(row_key))
     _store(space, row_key, [each for each in ended if each.join_revision > join_revision])
     if space.get(row_key) is None and space.get(keys.member_key(group_id, user_id)) is None:
@@ -90,7 +78,7 @@ def remove_from_group(space: UserSpace, group_id: str, user_id: str, join_revisi
 
 def forget(space: UserSpace, group_id: str, user_id: str) -> None:
     """Deletes a group's record of a user's ended memberships, if it has one."""
-    space.write(_group_key(group_id, user_id), None)
+    space.write(departure_key(group_id, user_id), None)
 
 
 def _covers(row: bytes | None, revision: int) -> bool:
@@ -100,48 +88,48 @@ def _covers(row: bytes | None, revision: int) -> bool:
 
 def is_listed(state: StateReader, group_id: str, user_id: str) -> bool:
     """Returns whether a group has a record of an ended membership of a user."""
-    return state.get(_group_key(group_id, user_id)) is not None
+    return state.get(departure_key(group_id, user_id)) is not None
 
 
 def last_join_revision(state: StateReader, group_id: str, user_id: str) -> int:
     """Returns when a user's last ended membership began according to the group, or 0."""
-    ended = decode_memberships(state.get(_group_key(group_id, user_id)))
+    ended = decode_memberships(state.get(departure_key(group_id, user_id)))
     return ended[-1].join_revision if ended else 0
 
 
 def last_leave_revision(state: StateReader, group_id: str, user_id: str) -> int:
     """Returns when a user's last membership ended according to the group, or 0."""
-    ended = decode_memberships(state.get(_group_key(group_id, user_id)))
+    ended = decode_memberships(state.get(departure_key(group_id, user_id)))
     return ended[-1].leave_revision if ended else 0
 
 
 def was_member(state: StateReader, group_id: str, user_id: str, revision: int) -> bool:
     """Returns whether one of a user's ended memberships includes a revision."""
-    return _covers(state.get(_group_key(group_id, user_id)), revision)
+    return _covers(state.get(departure_key(group_id, user_id)), revision)
 
 
 def may_be_merged(state: StateReader, group_id: str, user_id: str, revision: int) -> bool:
     """Returns whether `was_member` may rest on merged memberships, which include the time between them."""
-    ended = decode_memberships(state.get(_group_key(group_id, user_id)))
+    ended = decode_memberships(state.get(departure_key(group_id, user_id)))
     return len(ended) == MEMBERSHIPS_MAX and revision < ended[0].leave_revision
 
 
 def left_between(state: StateReader, group_id: str, user_id: str, revision: int, until_ms: int) -> bool:
     """Returns whether a user was a member at a revision, and left before a time."""
-    ended = decode_memberships(state.get(_group_key(group_id, user_id)))
+    ended = decode_memberships(state.get(departure_key(group_id, user_id)))
     return any(joined < revision < left and left_ms < until_ms for joined, left, left_ms in ended)
 
 
 def are_many(state: StateReader, group_id: str) -> bool:
     """Returns whether a command that visits a group's former members must be able to pause."""
-    prefix = _group_key(group_id)
+    prefix = departure_key(group_id)
     return any(islice(state.scan(prefix, prefix_end(prefix)), _UNPAUSED_ROWS_MAX, None))
 
 
 def of_group(state: StateReader, group_id: str, first_id: str = "") -> Iterator[tuple[str, Membership]]:
     """Yields each former member from `first_id` on, with their last ended membership. The caller may pause
     between two."""
-    prefix = _group_key(group_id)
+    prefix = departure_key(group_id)
     for row_key, row in queues.rows_in_steps(state, prefix + first_id.encode(), prefix_end(prefix)):
         yield keys.last_part(row_key, prefix), decode_memberships(row)[-1]
 
@@ -149,7 +137,7 @@ def of_group(state: StateReader, group_id: str, first_id: str = "") -> Iterator[
 def members_at(space: UserSpace, group_id: str, revision: int) -> Generator[int, None, list[str]]:
     """Returns the users who were members at a revision and have left since, in steps, before any change.
     Some may have rejoined."""
-    prefix, user_ids = _group_key(group_id), []
+    prefix, user_ids = departure_key(group_id), []
     yield work.ENDLESS if are_many(space.state, group_id) else 0
     for row_key, row in queues.rows_in_steps(space.state, prefix, prefix_end(prefix)):
         space.looked_at += 1

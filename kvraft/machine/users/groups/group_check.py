@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from kvraft.machine.users.core import channel_rows, keys, row_kinds
+from kvraft.machine.users.core import channel_rows, group_rows, keys, row_kinds
 from kvraft.machine.users.core.invariants import COUNTER_LAW, DANGLING_REFERENCE, UNREADABLE_ROW, Report
 from kvraft.machine.users.groups import departures, schedules
 from kvraft.v1 import group_pb2
@@ -42,7 +42,7 @@ class GroupCheck:
                 self._check_indexes(member)
         elif rest.startswith(departures.TAG):
             user_id = rest[1:].decode()
-            departures.decode_memberships(row)
+            group_rows.decode_memberships(row)
             if not report.has_delays and not departures.has_left(report.state, user_id, self._group_id):
                 detail = f"former member {user_id!r} has no matching row"
                 report.found(DANGLING_REFERENCE, self.subject, detail)

@@ -111,7 +111,7 @@ def _describe(space: UserSpace, group_id: str, member: group_pb2.GroupMember) ->
         return Membership.Position(number=entry.number, revision=entry.revision)
 
     read = last_through(int.from_bytes(space.get(whole.place.marker(member.user_id)) or b""))
-    for entry in islice(whole.entries(read.revision, reverse=True, with_early_edits=False), _SEARCHED_MAX):
+    for entry in islice(whole.entries(read.revision, reverse=True, level=0), _SEARCHED_MAX):
         space.looked_at += work.of_row(entry.message)
         if (
             entry.kind == history_rows.MESSAGE

@@ -7,7 +7,7 @@ from dataclasses import dataclass
 from itertools import islice
 
 from kvraft.api.protowire import Reader, Writer
-from kvraft.machine import fields
+from kvraft.machine import features, fields
 from kvraft.machine.users.core import channel_rows, keys, placement
 from kvraft.machine.users.history import (
     conversation_rows,
@@ -56,15 +56,15 @@ class Conversation:
         through: int | None = None,
         *,
         reverse: bool = False,
-        with_early_edits: bool = True,
+        level: int = features.LATEST,
     ) -> Iterator[Entry]:
         """Yields the visible entries with `after` < revision <= `through`, each in the user's version. A
-        command must choose `with_early_edits` (`versions.as_seen`)."""
+        command must give its `level` (`versions.as_seen`), or 0 if the version does not matter."""
         for entry in self._stored(
             after, self.view.last_revision if through is None else through, reverse=reverse
         ):
             if entry.has_versions:
-                yield versions.as_seen(self.state, self.place, entry, with_early_edits=with_early_edits)
+                yield versions.as_seen(self.state, self.place, entry, level)
             else:
                 yield entry
 

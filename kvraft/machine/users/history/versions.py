@@ -180,14 +180,28 @@ def _put_bounds(space: UserSpace, row_key: bytes, bounds: Iterable[int]) -> None
     space.put(row_key, b"".join(each.to_bytes(8) for each in bounds), space.get(row_key))
 
 
-def as_seen(state: StateReader, view: Place, entry: Entry, *, with_early_edits: bool = True) -> Entry:
-    """Returns an entry that has earlier versions as the user of a view sees it. `with_early_edits`: including
-    those of an imported message from before the user joined. A command must omit them below feature level 8,
-    because the version determines its work and the rows that it reads."""
+def _departure_in_flight(state: StateReader, user_id: str, group_id: str, join_revision: int) -> list[int]:
+    """Returns the bounds of a membership that the group has ended, if `note_departure` is still to come.
+    `join_revision` is that of the user's current membership according to the group, or 0."""
+    listed = int.from_bytes(state.get(keys.user_group_key(user_id, group_id)) or b"")
+    if listed in (0, join_revision):
+        return []
+    ended = group_rows.decode_memberships(state.get(group_rows.departure_key(group_id, user_id)))
+    return next(([listed, each.leave_revision] for each in ended if each.join_revision == listed), [])
+
+
+def as_seen(state: StateReader, view: Place, entry: Entry, level: int = features.LATEST) -> Entry:
+    """Returns an entry that has earlier versions as the user of a view sees it. A command must follow the
+    rules of a `level` that it has reached, because the version determines its work and the rows that it
+    reads."""
+    with_early_edits = level >= features.COMPARED_IMPORTS
     log, message = view.log(), Message.FromString(entry.message)
     user_id = keys.owner_of_row(view.owner)
     member = group_rows.member(state, message.group_id, user_id)
     memberships = _bounds(state, view.prefix(MEMBERSHIPS))
+    if level >= features.DEPARTURES_IN_FLIGHT:
+        joined = 0 if member is None else member.join_revision
+        memberships += _departure_in_flight(state, user_id, message.group_id, joined)
     missed = _bounds(state, view.key(MISSED, entry.revision))
     block_ms = _block_ms(state, user_id, _author(message))
     # A block covers an edit in transit even if the clock of the group's cell is behind.
@@ -203,7 +217,7 @@ def as_seen(state: StateReader, view: Place, entry: Entry, *, with_early_edits: 
 
     def is_early(edit: Version) -> bool:
         """Returns whether an imported message was edited before the user first joined."""
-        if not (with_early_edits and message.HasField("original_time")) or len(memberships) == _BOUNDS_MAX:
+        if not (with_early_edits and message.HasField("original_time")) or len(memberships) >= _BOUNDS_MAX:
             return False
         return edit.revision < min(memberships, default=0 if member is None else member.join_revision)
 

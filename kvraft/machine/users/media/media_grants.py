@@ -136,7 +136,7 @@ def _was_member(state: StateReader, grant: MediaShareRow, viewer_id: str) -> boo
     seen = conversations.find(state, history_rows.group_view(viewer_id, grant.group_id))
     if seen is None:
         return False
-    return next(seen.entries(grant.revision - 1, grant.revision, with_early_edits=False), None) is not None
+    return next(seen.entries(grant.revision - 1, grant.revision, level=0), None) is not None
 
 
 def prepare(space: UserSpace, message: Outgoing, times: Times) -> Failed | None:

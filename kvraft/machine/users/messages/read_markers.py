@@ -305,7 +305,7 @@ def _has_received(
     if last.kind == history_rows.MESSAGE and peer_id != user_id:
         space.looked_at += work.of_row(last.message)
     else:
-        read = conversation.entries(after, last.revision, reverse=True, with_early_edits=False)
+        read = conversation.entries(after, last.revision, reverse=True, level=0)
         senders = _senders(space, read, user_id)
         peer_id, last = next(senders, ("", None))
     return last is not None and not revocations.is_erased_since(

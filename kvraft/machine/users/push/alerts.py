@@ -180,11 +180,7 @@ def _from_history(
         return Alert(group_id=group_id, revision=view.last_revision) if is_message else None
     if (found := conversations.find(space.state, place)) is None:
         return None
-    newer = found.entries(
-        max(after, row.notified_revision),
-        reverse=True,
-        with_early_edits=space.level >= features.COMPARED_IMPORTS,
-    )
+    newer = found.entries(max(after, row.notified_revision), reverse=True, level=space.level)
     for each in islice(newer, SEARCH_MAX):
         space.looked_at += work.of_row(each.message)
         if each.number <= view.seen_number:
@@ -207,7 +203,7 @@ def newest_in_history(
     """Returns the newest unread message after a revision that may cause an alert, and its revision."""
     if (found := conversations.find(state, history_rows.view_of(user_id, *conversation))) is None:
         return None
-    newer = found.entries(after, reverse=True, with_early_edits=level >= features.COMPARED_IMPORTS)
+    newer = found.entries(after, reverse=True, level=level)
     for each in islice(newer, SEARCH_MAX):
         if each.number <= found.view.seen_number:
             break

@@ -229,7 +229,7 @@ def test_a_later_member_sees_the_edit_of_a_user(store: App) -> None:
     assert store.said("dee") == ["by ada", "m2"]
     # Commands of earlier levels count the size of the version that earlier releases chose.
     view = conversations.find(store.state, history_rows.group_view("dee", GROUP))
-    assert not any(b"by ada" in each.message for each in view.entries(with_early_edits=False))
+    assert not any(b"by ada" in each.message for each in view.entries(level=0))
 
 
 @at_both_levels
