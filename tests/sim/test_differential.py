@@ -17,7 +17,7 @@ from tests.sim.differential.script import Script, named
 from tests.sim.differential.simulation import run
 
 SEEDS = (1, 8, 17, 20, 36, 45, 58)
-RELEASE_SEEDS = (46, 215, 7733017, 81204490, 320274346, 844434680)
+RELEASE_SEEDS = (46, 147, 215, 7733017, 81204490, 320274346, 844434680)
 
 
 @pytest.mark.parametrize(

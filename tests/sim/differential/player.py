@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from hashlib import sha256
 
 from google.protobuf.message import Message
@@ -271,7 +271,7 @@ class Player:
                 members = [{"user_id": each} for each in step.members]
                 return await write(group_pb2.ImportGroupRequest(group={"group_id": step.to}, members=members))
             case steps.Import():
-                return await write(self._import_request(step))
+                return await self._import(step)
             case steps.CreateGroup():
                 group = {"group_id": step.to, "membership_events": step.events}
                 group["history_retention"] = {"max_messages": step.retention}
@@ -281,6 +281,23 @@ class Player:
         is_added = isinstance(step, steps.AddMember)
         request = group_pb2.AddGroupMembersRequest if is_added else group_pb2.RemoveGroupMembersRequest
         return await write(request(group_id=step.to, user_ids=[step.member], actor_id=step.user))
+
+    async def _import(self, step: steps.Import) -> Message | str:
+        """Like kvctl, asks the peer's cell about the messages that only it can compare."""
+        request = self._import_request(step)
+        response = await self._client.write(request)
+        if isinstance(response, str) or not (response.is_sharded and step.peer):
+            return response
+        hidden = [at for at, each in enumerate(response.outcomes) if each == response.OUTCOME_CHANGED_BY_USER]
+        if hidden:
+            reverse = self._import_request(replace(step, to=step.peer, peer=step.to, messages=(), read=()))
+            reverse.validate_only = True
+            reverse.messages.extend(request.messages[at] for at in hidden)
+            if isinstance(compared := await self._client.write(reverse), str):
+                return compared
+            for at, outcome in zip(hidden, compared.outcomes, strict=True):
+                response.outcomes[at] = outcome
+        return response
 
     def _import_request(self, step: steps.Import) -> message_pb2.ImportHistoryRequest:
         request = message_pb2.ImportHistoryRequest(peer_id=step.peer, **destination(step.to))
