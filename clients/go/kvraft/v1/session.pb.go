@@ -171,8 +171,8 @@ type Device struct {
 	LastSeenTime *timestamppb.Timestamp `protobuf:"bytes,6,opt,name=last_seen_time,json=lastSeenTime,proto3" json:"last_seen_time,omitempty"`
 	// Whether the device has a session. Set only by ListDevices.
 	Connected bool `protobuf:"varint,7,opt,name=connected,proto3" json:"connected,omitempty"`
-	// The login time of the token with which the device last sent a hello or was registered. A repeated
-	// RegisterDevice with the login of another device keeps it.
+	// The login time of the token with which the device last sent a hello or was registered. A change
+	// of the label with the login of another device keeps it.
 	LoginTime     *timestamppb.Timestamp `protobuf:"bytes,8,opt,name=login_time,json=loginTime,proto3" json:"login_time,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

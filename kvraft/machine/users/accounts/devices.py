@@ -49,11 +49,9 @@ def register(
         device = user.devices.add(device_id=request.device_id, create_revision=space.revision)
         device.create_time.FromMilliseconds(space.clock_ms)
         user.device_set_revision = space.revision
-    # A known device's request with another device's login comes from that device.
-    is_held = not created and any(each.login_time.ToMilliseconds() == login_ms for each in user.devices)
-    is_new_login = login_ms > revocations.UNKNOWN_LOGIN_MS and not is_held
+    is_new_login = login_ms > revocations.UNKNOWN_LOGIN_MS and login_ms != device.login_time.ToMilliseconds()
     if is_new_login:
-        _adopt_login(user, device, login_ms)
+        _note_login(user, device, login_ms, is_renamed=not created and device.label != request.label)
     if created or is_new_login or device.label != request.label:
         device.label = request.label
         put_user(space, request.user_id, user, previous)
@@ -62,13 +60,23 @@ def register(
     )
 
 
-def _adopt_login(user: row_pb2.UserRow, device: session_pb2.Device, login_ms: int) -> None:
-    """Keeps the device's earlier login for its revocation, because the caller may not be the device."""
-    earlier = session_pb2.Device(device_id=device.device_id, login_time=device.login_time)
-    if device.HasField("login_time") and earlier not in user.earlier_logins:
+def _note_login(
+    user: row_pb2.UserRow, device: session_pb2.Device, login_ms: int, *, is_renamed: bool
+) -> None:
+    """Gives a device the login of a request, unless that is another device's, which renames this one or has
+    done so before. The login that is left over is kept for the device's revocation, because the caller is
+    not known for certain."""
+    given = session_pb2.Device(device_id=device.device_id)
+    given.login_time.FromMilliseconds(login_ms)
+    is_held = any(each.login_time == given.login_time for each in user.devices)
+    if is_held and (is_renamed or given in user.earlier_logins):
+        earlier = given
+    else:
+        earlier = session_pb2.Device(device_id=device.device_id, login_time=device.login_time)
+        device.login_time.CopyFrom(given.login_time)
+    if earlier.login_time.ToMilliseconds() and earlier not in user.earlier_logins:
         user.earlier_logins.append(earlier)
         del user.earlier_logins[:-EARLIER_LOGINS_MAX]
-    device.login_time.FromMilliseconds(login_ms)
 
 
 def _new_user(space: UserSpace, user_id: str) -> row_pb2.UserRow:

@@ -137,6 +137,20 @@ def test_a_device_that_renames_another_keeps_its_login(logout: str) -> None:
 
 
 @LOGOUTS
+def test_a_device_that_registers_again_with_a_shared_login_revokes_it(logout: str) -> None:
+    async def story(port: SecuredPort) -> None:
+        shared = signed(auth_time=NOW_S - 50)
+        await port.ask(shared, RegisterDeviceRequest(user_id="ann", device_id="laptop"))
+        await port.ask(shared, RegisterDeviceRequest(**TABLET))
+        port.node.do(**{logout: TABLET})
+        wait(port, 1)
+        for login_s in (NOW_S - 50, TABLET_LOGIN_S):
+            assert await refusal(port, refreshed(auth_time=login_s)) == "SESSION_REVOKED"
+
+    with_tablet(story, auth_time=TABLET_LOGIN_S)
+
+
+@LOGOUTS
 def test_a_device_that_added_another_keeps_its_login(logout: str) -> None:
     async def story(port: SecuredPort) -> None:
         laptop = RegisterDeviceRequest(user_id="ann", device_id="new-laptop")
