@@ -3,4 +3,5 @@ from kvraft.machine.users.accounts cimport blocks
 from kvraft.machine.users.core cimport keys
 from kvraft.machine.users.core.rows cimport devices_and_blocks
 
+cdef bint _is_member(state, str group_id, str user_id) except -1
 cpdef recipients(state, message, member_ids=*)

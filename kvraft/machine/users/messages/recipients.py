@@ -31,11 +31,18 @@ def recipients(
         return [Recipient(user_id, device_ids, blocked > 0 and blocks.rejects(state, user_id, message))]
     if state.get(keys.group_key(group_id)) is None:
         return Failed(Reason.GROUP_NOT_FOUND, name=group_id)
-    if state.get(keys.member_key(group_id, message.sender_id)) is None and not message.system:
+    if not (message.system or _is_member(state, group_id, message.sender_id)):
         return Failed(Reason.NOT_MEMBER, name=message.sender_id)
     if member_ids is None:
         member_ids = group_rows.member_ids(state, group_id)
     return fanout.recipients(state, message, member_ids)
+
+
+def _is_member(state: StateReader, group_id: str, user_id: str) -> bool:
+    """Returns whether a group lists a user, and not only because their erasure has yet to reach it."""
+    if state.get(keys.member_key(group_id, user_id)) is None:
+        return False
+    return state.get(keys.erasing_key(keys.user_key(user_id))) is None
 
 
 def estimate(state: StateReader, group_id: str) -> int:

@@ -111,6 +111,13 @@ def test_the_user_is_gone_with_the_first_command() -> None:
     assert not erase(store).existed
 
 
+def test_a_group_that_still_lists_the_user_refuses_their_message() -> None:
+    store = Store(budget=1)
+    erase(store)
+    assert group_rows.member(store.state, GROUP, ERIN) is not None
+    assert store.send(sender_id=ERIN, group_id=GROUP) is Reason.NOT_MEMBER
+
+
 def test_a_read_snapshot_hides_the_user_too() -> None:
     store = Store(budget=50)
     erase(store)
