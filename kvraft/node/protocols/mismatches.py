@@ -65,6 +65,5 @@ def verdict_on(
         return Verdict.FENCE
     if len(unaffected) >= quorum:
         return Verdict.SUSPEND
-    if not unaffected or sum(1 for each in voters.values() if each.offset) >= quorum:
-        return Verdict.SERVE
-    return Verdict.WAIT
+    # Even a majority waits for the remaining scans: its mismatches may have separate causes.
+    return Verdict.WAIT if unaffected else Verdict.SERVE

@@ -35,8 +35,10 @@ SOUND, SOUND_BEFORE = ScanResult(50, 0), ScanResult(49, 0)
         ([NOT_SCANNED, SOUND_BEFORE], 2, Verdict.SUSPEND),
         ([NOT_SCANNED, SOUND], 2, Verdict.FENCE),
         ([NOT_SCANNED], 2, Verdict.WAIT),
-        ([NOT_SCANNED, SAME], 2, Verdict.SERVE),
-        ([NOT_SCANNED, DIFFERENT], 2, Verdict.SERVE),
+        ([NOT_SCANNED, SAME], 2, Verdict.WAIT),
+        ([SOUND_BEFORE, DIFFERENT], 2, Verdict.WAIT),
+        ([SAME, DIFFERENT], 2, Verdict.SERVE),
+        ([DIFFERENT], 2, Verdict.SERVE),
         ([SOUND, DIFFERENT], 2, Verdict.FENCE),
         ([SAME, NOT_SCANNED, NOT_SCANNED, NOT_SCANNED], 3, Verdict.SUSPEND),
         ([], 1, Verdict.SERVE),
@@ -84,6 +86,16 @@ def test_a_mismatch_fences_nobody_under_a_leader_without_the_setting() -> None:
     host.find_damage(DigestMismatchError(1, 7))
     host.take(run.leader.node_id, DigestQuestion(1))
     assert host.replica.fence.refusal is None
+
+
+def test_a_majority_with_mismatches_copies_no_state_before_the_other_voters_have_scanned() -> None:
+    run = ProgressRun(1, is_idle=True)
+    affected = [run.leader, *run.followers[: len(run.hosts) // 2]]
+    for host in affected:
+        host.find_damage(DigestMismatchError(1, 7))
+    run.wait(4)
+    assert not any(host.replica.scan_results.may_copy for host in affected)
+    assert not run.leader.replica.scan_results.may_send_snapshot
 
 
 @pytest.mark.parametrize("is_shared", [True, False])
