@@ -27,6 +27,8 @@ from kvraft.v1 import cluster_pb2
 STATUS_TIMEOUT_S = 2.0
 PROXY_S = 10.0
 """How long a proxy's report counts. Each second, a proxy reports to one of its nodes."""
+FIRST_REPORT_S = 3.0
+"""How long after its start a node may lack a report, because the proxy must reconnect first."""
 ADDRESS_CHARACTERS_MAX = 100
 _PROXY_AT = "the gateway, etcd proxy or console at"
 
@@ -36,6 +38,7 @@ class OpenProxies:
 
     def __init__(self) -> None:
         self._address, self._reported_s = "", -math.inf
+        self.started_s = time.monotonic()
 
     def note(self, context: Context) -> None:
         """Examines a Status call."""
@@ -58,11 +61,19 @@ def alarm(node_id: int, proxy: str = "") -> cluster_pb2.Alarm:
     )
 
 
-async def check_finalization(node: Serving) -> None:
+async def check_finalization(node: Serving, proxies: OpenProxies | None) -> None:
     """Raises RequestError if finalizing would make a member of any cell refuse its clients. A member that is
-    down has none."""
+    down has none. One that has just started is asked again, once the proxies have reported to it."""
     if rbac.is_enabled(node.state) or not stays_open(node.members.level):
         return
+    own_uptime_s = math.inf if proxies is None else time.monotonic() - proxies.started_s
+    if (uptime_s := min([own_uptime_s, *await _check_members(node)])) < FIRST_REPORT_S:
+        await asyncio.sleep(FIRST_REPORT_S - uptime_s)
+        await _check_members(node)
+
+
+async def _check_members(node: Serving) -> list[float]:
+    """Raises RequestError if a member has the alarm. Returns the uptimes of the others that respond."""
     others = _other_members(node)
     statuses = await asyncio.gather(*(_status_of(node, *each) for each in others))
     found = {(node.cells.cell_id, node.node_id): node.status()} | {
@@ -77,6 +88,7 @@ async def check_finalization(node: Serving) -> None:
     )
     if names:
         raise RequestError.of(Reason.CLUSTER_OPEN, f"`require_auth` is not set on {', '.join(names)}")
+    return [each.uptime_ms / 1_000 for each in statuses if each.header.member_id]
 
 
 def _proxy_in(raised: cluster_pb2.Alarm) -> str:

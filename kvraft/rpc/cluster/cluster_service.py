@@ -241,7 +241,7 @@ class ClusterServicer:
             self._node, is_cluster_wide=not is_tunneled(), is_dry_run=request.dry_run
         )
         if not is_tunneled() and min(current.values()) < level:
-            await open_nodes.check_finalization(self._node)
+            await open_nodes.check_finalization(self._node, self._open_proxies)
         behind = [] if request.dry_run else [cell_id for cell_id, each in current.items() if each < level]
         for raised, cell_id in enumerate(behind):
             try:

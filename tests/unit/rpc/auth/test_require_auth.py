@@ -130,3 +130,21 @@ def test_finalization_is_refused_while_any_member_is_open(node_id: int) -> None:
             assert node.members.level == features.LATEST
 
     asyncio.run(story())
+
+
+def test_finalization_waits_until_a_restarted_member_has_heard_from_the_gateways() -> None:
+    async def story() -> None:
+        async with secured_port() as port:
+            node = port.node
+            node.told.feature_level_max = features.LATEST
+            node.do(disable_auth={})
+            address = node.cells.endpoint.address_book.addresses_of(node.members.records[-1]).peer_address
+            status = node.peer_statuses[address] = cluster_pb2.StatusResponse(header={"member_id": 3})
+            status.uptime_ms = 2_500
+            report = open_nodes.alarm(3, "gateway:8080")
+            asyncio.get_running_loop().call_later(0.4, status.advisory_alarms.append, report)
+            refusal = await port.ask("", cluster_pb2.FinalizeUpgradeRequest())
+            assert node.members.level == features.SERVED
+            assert "gateway:8080" in refusal.metadata["message"]
+
+    asyncio.run(story())
