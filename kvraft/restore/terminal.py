@@ -273,6 +273,8 @@ def _plan(restored: Restored, changes_max: int | None) -> str:
         lines.append(f"""\
 The archive ends at {end.isoformat(timespec="seconds")}, {_age(end)} ago. If the cell ran longer, it was
 stalled or its newest files are missing: later writes and logouts are lost (see --delete-push-tokens).""")
+    else:
+        lines.append("Later logouts are lost, so those devices can get alerts (see --delete-push-tokens).")
     return "\n".join(lines)
 
 

@@ -63,6 +63,7 @@ def test_restore_keeps_acknowledged_writes_and_refuses_lost_revisions(
 
             new, text = await restore(saved, old, tmp_path / "new", encryption, f"--erasures={erasures}")
             assert "Users erased again: 1" in text
+            assert "--delete-push-tokens" in text
             assert "Tokens revoked: 1" in text
             async with new:
                 found = {
