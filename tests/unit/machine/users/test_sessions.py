@@ -340,6 +340,17 @@ class TestPresence:
             Presence(online=True) if is_online else Presence(False, TODAY_MS)
         )
 
+    def test_a_block_counts_even_if_the_users_row_was_read_before_it(self, store: UserStore) -> None:
+        """Another cell's rows are fetched in rounds, and the user's row comes first."""
+        user_key = keys.user_key("alice")
+        before = store.state.get(user_key)
+        store.do("block_user", BlockUserRequest(user_id="alice", blocked_id="eve", scope=BLOCK_SCOPE_DIRECT))
+        open_(store, store.grant())
+        store.state.put(user_key, before, store.state.get(user_key))
+
+        assert presence(store.state, "alice", "bob").online
+        assert not presence(store.state, "alice", "eve").online
+
     @pytest.mark.parametrize("others", range(DEVICES_MAX))
     def test_one_session_among_any_number_of_devices_counts(self, store: UserStore, others: int) -> None:
         for number in range(others):
