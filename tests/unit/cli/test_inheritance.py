@@ -19,13 +19,15 @@ from kvraft.process import inheritance
 from tests.unit.cli.served import PATIENCE_S, Served
 
 pytestmark = [pytest.mark.cold_start, pytest.mark.skipif(sys.platform != "linux", reason="reads /proc")]
+COLD_PATIENCE_S = 6 * PATIENCE_S
+"""A node's imports take 3 s of CPU time, which a loaded machine stretches beyond `PATIENCE_S`."""
 KVCTL = [sys.executable, "-m", "kvctl"]
 CRON = {"PATH": os.defpath, "EMPTY": "", "LATIN": os.fsdecode(b"\xe9")}
 
 
 def output(command: list[str], environment: dict[str, str], **options: Any) -> list[str]:
     ran = subprocess.run(
-        command, env=environment, stdout=subprocess.PIPE, check=True, timeout=PATIENCE_S, **options
+        command, env=environment, stdout=subprocess.PIPE, check=True, timeout=COLD_PATIENCE_S, **options
     )
     return os.fsdecode(ran.stdout).splitlines()
 

@@ -22,6 +22,7 @@ from kvraft.internal.v1 import row_pb2
 from kvraft.machine.users.core import keys
 from kvraft.proxy.backend import Backend, Caller
 from kvraft.rpc.admission import calls
+from kvraft.rpc.batching import batch_call
 from kvraft.v1 import auth_pb2, common_pb2, kv_pb2, message_pb2, pipeline_pb2, pipeline_pb2_grpc, session_pb2
 from tests.faults.hostile import http2
 from tests.support.fakes.client_port import client_port
@@ -55,7 +56,7 @@ class Served(NamedTuple):
 
     async def together(self, *requests: Message) -> list[Any]:
         """Behind one that leaves alone."""
-        return (await asyncio.gather(*map(self.ask, (ALL, *requests))))[1:]
+        return (await asyncio.gather(*map(self.ask, (kv_pb2.RangeRequest(keys_only=True), *requests))))[1:]
 
 
 async def until(holds: Callable[[], object]) -> None:
@@ -124,8 +125,16 @@ def test_slow_batched_call_delays_no_other_and_is_unknown_if_the_batch_ends(
 
 def test_batched_responses_beyond_the_byte_budget_fail_as_overloaded(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(calls, "UNREAD_BYTES_MAX", 24 << 20)
+    write = batch_call.write
 
     async def story() -> None:
+        async def write_once_full(*arguments: Any) -> None:
+            """A slow node runs few calls per turn, so its responses could leave as fast as they arise."""
+            await until(lambda: served.calls.full)
+            monkeypatch.setattr(batch_call, "write", write)
+            await write(*arguments)
+
+        monkeypatch.setattr(batch_call, "write", write_once_full)
         async with serving() as served:
             await served.ask(kv_pb2.PutRequest(key=b"a", value=bytes(1 << 20)))
             told = await served.together(*[ALL] * 40)
