@@ -48,6 +48,7 @@ async def begin(site: ThreeCells) -> int:
 async def check_complete(site: ThreeCells, erasure_id: int) -> None:
     await asyncio.sleep(30)
     end = erasing.end_of(site.node(1).state, erasure_id)
+    assert end is not None, "the erasure has ended in another cell"
     assert end.revision > erasure_id
     for cell in site.world.cells:
         assert [key for key in cell.state.rows if keys.user_key(GONE) in key] == []
