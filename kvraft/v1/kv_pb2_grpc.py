@@ -138,7 +138,8 @@ class KvServiceServicer:
 
     def ListOwnedKeys(self, request, context):
         """Reads one page of the keys of all owners, such as for an export. An owner's keys are consecutive
-        and ascending. It needs read access to all users. Each page has its own revision.
+        and ascending. Each page has its own revision. Once keys with an owner have been used, it needs
+        read access to all users.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import sys
 from collections.abc import Iterator
+from itertools import chain
 from pathlib import Path
 
 import click
@@ -16,7 +17,7 @@ from kvctl.arguments.parameters import BYTES
 from kvctl.cluster.connection import connect
 from kvctl.import_export.key_lines import render
 from kvctl.input_output import OUTPUT
-from kvctl.printing.output import print_note, warn
+from kvctl.printing.output import print_note
 from kvctl.printing.progress import bar
 from kvctl.process.files import STDOUT, open_output
 from kvctl.settings import Command, Settings
@@ -38,8 +39,15 @@ TOLD_KEYS = 1_000
 )
 @consistency_option
 @owner_option
+@click.option("--no-owned-keys", is_flag=True, help="Export only the keys without an owner.")
 def export(
-    settings: Settings, *, prefix: str, file: Path | None, consistency: library.Consistency, owner: str | None
+    settings: Settings,
+    *,
+    prefix: str,
+    file: Path | None,
+    consistency: library.Consistency,
+    owner: str | None,
+    no_owned_keys: bool,
 ) -> None:
     """Export keys and values as JSON Lines.
 
@@ -47,14 +55,16 @@ def export(
     file appears only when complete. A key has its deadline as expire_time, or the remaining time of its lease
     as ttl_s.
 
-    The keys of all owners follow, each with its owner. They are not part of the snapshot, and need read
-    access to all users.
+    The keys of all owners follow, each with its owner. They are not part of the snapshot. Once a cluster has
+    had such keys, an export needs read access to all users, --owner or --no-owned-keys.
 
     \b
     kvctl export -f keys.jsonl.gz
     kvctl export --prefix users/ | kvctl --endpoints 10.1.0.1:7001 import -
     kvctl export --consistency stale -f rescued.jsonl     # works after quorum loss
     """
+    if no_owned_keys and owner is not None:
+        raise click.UsageError("specify either --owner or --no-owned-keys")
     keys = library.KeyRange.prefix(from_typed(prefix, hexadecimal=settings.hex))
 
     def total() -> int:
@@ -68,7 +78,9 @@ def export(
         open_output(file) as out,
         bar("exporting", total, is_hidden=hidden) as tell,
     ):
-        for key_owner, kv in _keys(client, keys, owner, consistency):
+        found = ((owner, kv) for kv in client.kv.stream_range(keys, consistency=consistency, owner=owner))
+        owned = _owned_keys(client, keys, consistency) if owner is None and not no_owned_keys else ()
+        for key_owner, kv in chain(found, owned):
             if kv.lease_id and kv.lease_id not in ttls_s:
                 ttls_s[kv.lease_id] = _remaining_s(client, kv, consistency)
             out.write(render(kv, ttls_s.get(kv.lease_id), key_owner))
@@ -79,21 +91,20 @@ def export(
         print_note(f"{count:,} keys")
 
 
-def _keys(
-    client: library.SyncClient, keys: library.KeyRange, owner: str | None, consistency: library.Consistency
-) -> Iterator[tuple[str | None, library.KeyValue]]:
-    """Yields the keys of one owner, or else all keys, each after its owner. Raises KvraftError."""
-    for kv in client.kv.stream_range(keys, consistency=consistency, owner=owner):
-        yield owner, kv
-    if owner is not None or len(keys.start) > OWNED_KEY_BYTES_MAX:
+def _owned_keys(
+    client: library.SyncClient, keys: library.KeyRange, consistency: library.Consistency
+) -> Iterator[tuple[str, library.KeyValue]]:
+    """Yields the keys of all owners, each after its owner. Raises KvraftError."""
+    if len(keys.start) > OWNED_KEY_BYTES_MAX:
         return
     try:
         # Revisions belong to one cell, so a minimum is replaced with the strongest level.
         yield from client.kv.owned_keys(
             keys, consistency=library.STALE if consistency is library.STALE else library.LINEARIZABLE
         )
-    except library.PermissionDenied:
-        warn("keys with an owner were not exported, because that needs the permission read:users:")
+    except library.PermissionDenied as error:
+        error.add_note("The export lacks the keys with an owner. Grant read:users:, or pass --no-owned-keys.")
+        raise
     except library.KvraftError as error:
         if error.reason not in ("FEATURE_LEVEL", "UNIMPLEMENTED"):  # an older cluster has no such keys
             raise

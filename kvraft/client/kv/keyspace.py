@@ -222,7 +222,7 @@ class Kv(Service):
         self, keys: KeyRange = EVERY_KEY, *, consistency: Consistency = LINEARIZABLE
     ) -> AsyncIterator[tuple[str, KeyValue]]:
         """Yields the keys of a range from every owner, each after its owner. An owner's keys are consecutive.
-        This is no snapshot, and it needs read access to all users."""
+        This is no snapshot. Once such keys have been used, it needs read access to all users."""
         level = consistency_fields(consistency)["consistency"]
         request = kv_pb2.ListOwnedKeysRequest(range=keys.to_message(), consistency=level)
         while True:

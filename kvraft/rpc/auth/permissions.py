@@ -24,7 +24,6 @@ from kvraft.rpc.auth.request_fields import IMPORTS, Field, Kind, fields_of
 from kvraft.rpc.core.rules import invalid
 from kvraft.rpc.kv.kv_requests import Bounds, check_range
 from kvraft.v1 import auth_pb2, operation_pb2
-from kvraft.v1.kv_pb2 import ListOwnedKeysRequest
 from kvraft.v1.message_pb2 import UpdateConversationSettingsRequest
 from kvraft.wire.rate_limit import Pace
 
@@ -124,8 +123,6 @@ class Rights:
             self._check_all(access, fields)
         if owner_id := key_owner(request):  # a grant for keys alone covers no owner's
             self._check_users(access, [owner_id])
-        if type(request) is ListOwnedKeysRequest and "" not in self._users[access]:
-            raise self._forbidden(access, "data of all users")
         for path in operation.parties:
             if party_id := _getter(path)(request):
                 self._check_users(access, [party_id])

@@ -2,18 +2,24 @@
 
 A page is read in one cell, and ends at the latest before a shard that the cell does not serve. Its token
 holds the next row key, so it stays valid across moves.
+
+A cell that has had such keys requires access to all users. That does not depend on the requested range, which
+would let a caller search for the names of keys.
 """
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from functools import partial
 
 from kvraft.api.limits import PAGE_SIZE_MAX
+from kvraft.api.operations import of_rpc
 from kvraft.api.shards import SHARDS
 from kvraft.machine import shards
 from kvraft.machine.records import KvRecord, has_expired
 from kvraft.machine.users.core import keys, owned_keys
 from kvraft.node.serving import Serving
+from kvraft.rpc.admission.calls import CALL
 from kvraft.rpc.cells.router import Router
 from kvraft.rpc.core import page_tokens
 from kvraft.rpc.core.context import Context
@@ -22,7 +28,7 @@ from kvraft.rpc.core.header import ResponseHeaders
 from kvraft.rpc.kv import kv_requests
 from kvraft.rpc.kv.key_pages import PAGE_BYTES_MAX, Query
 from kvraft.rpc.kv.key_values import key_value
-from kvraft.v1 import kv_pb2
+from kvraft.v1 import kv_pb2, message_pb2
 
 _METHOD = kv_pb2.DESCRIPTOR.services_by_name["KvService"].methods_by_name["ListOwnedKeys"]
 _POSITION_BYTES_MAX = 511
@@ -64,7 +70,11 @@ class OwnedKeyPages:
         end = shards.range_of(shards.OWNERS, range(shard, unserved))[1]
         response = kv_pb2.ListOwnedKeysResponse(header=self._headers.at(node.revision))
         clock_ms, size_bytes, following = max(node.clock_ms, node.time_ms()), 0, end
-        for count, (row_key, row) in enumerate(owned_keys.scan_all(node.state, (start, end), *query.bounds)):
+        rows: Iterable[tuple[bytes, bytes | None]] = ()
+        if owned_keys.were_used(node.state):
+            _check_reads_all_users()
+            rows = owned_keys.scan_all(node.state, (start, end), *query.bounds)
+        for count, (row_key, row) in enumerate(rows):
             if count == PAGE_SIZE_MAX or size_bytes >= PAGE_BYTES_MAX:
                 following = row_key
                 break
@@ -75,3 +85,9 @@ class OwnedKeyPages:
         if following < keys.OWNED[1]:
             response.next_page_token = page_tokens.encode(query.encoded, node.revision, following)
         return response
+
+
+def _check_reads_all_users() -> None:
+    """Raises RequestError unless the caller has the permission to list the queues of all users."""
+    if (permissions := CALL.get().permissions) is not None:
+        permissions.check(of_rpc("/kvraft.v1.MessageService/ListQueues"), message_pb2.ListQueuesRequest())

@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 import json
+import time
+from pathlib import Path
 
 import pytest
 
-from kvraft.client import FailedPrecondition, KeyRange, Put, SyncClient, Txn
+from kvraft.client import FailedPrecondition, Grant, KeyRange, Put, SyncClient, Txn
 from tests.support.fakes.kv_server import FakeServer
 from tests.unit.cli.served import Served
 
@@ -30,6 +32,57 @@ def test_every_key_command_takes_an_owner(served: Served) -> None:
     assert run("del", "--prefix", "", "--yes").startswith("deleted 2 keys")
     assert served.run("del", "--prefix", "", "--yes", "--owner", "").exit_code == 2
     assert served.run("ls").stdout == "a\tof nobody\n"
+
+
+def as_reader_of_keys(served: Served, directory: Path, *grants: str) -> str:
+    """Enables auth. Returns the option of a principal that can read all keys, and has these grants."""
+    served.node.node.wall_ms = int(time.time() * 1_000)
+    with served.client() as admin:
+        admin.auth.update_principal("root", ["admin"])
+        admin.auth.create_token("root")
+        admin.auth.update_role("reader", [Grant.parse(each) for each in ("read:keys:", *grants)])
+        admin.auth.update_principal("reader", ["reader"])
+        (file := directory / "token").write_text(admin.auth.create_token("reader").token)
+        admin.auth.enable()
+    return f"--token-file={file}"
+
+
+def test_an_export_needs_no_access_to_users_if_no_key_has_had_an_owner(
+    served: Served, tmp_path: Path
+) -> None:
+    served.run("put", "a", "1")
+    result = served.run("export", as_reader_of_keys(served, tmp_path))
+    assert (result.exit_code, result.stderr) == (0, "")
+    assert json.loads(result.stdout) == {"key": "a", "value": "1"}
+
+
+@pytest.mark.parametrize("prefix", ["", "other"])
+def test_an_export_fails_if_it_may_omit_owned_keys(served: Served, tmp_path: Path, prefix: str) -> None:
+    """The result must not depend on the prefix, or it would reveal the names of the owned keys."""
+    served.run("put", "secret", "1", "--owner", "ann")
+    file = tmp_path / "keys.jsonl"
+    result = served.run("export", "--prefix", prefix, "-f", str(file), as_reader_of_keys(served, tmp_path))
+    assert result.exit_code != 0
+    assert "--no-owned-keys" in result.stderr
+    assert not file.exists()
+
+
+@pytest.mark.parametrize(("grant", "is_allowed"), [("read:users:", True), ("read:users:a", False)])
+def test_owned_keys_need_a_grant_for_all_users(
+    served: Served, tmp_path: Path, grant: str, is_allowed: bool
+) -> None:
+    served.run("put", "secret", "1", "--owner", "ann")
+    result = served.run("export", as_reader_of_keys(served, tmp_path, grant))
+    assert (result.exit_code == 0) == is_allowed
+    assert ("secret" in result.stdout) == is_allowed
+
+
+def test_an_export_omits_owned_keys_on_request(served: Served, tmp_path: Path) -> None:
+    served.run("put", "a", "1")
+    served.run("put", "secret", "1", "--owner", "ann")
+    result = served.run("export", "--no-owned-keys", as_reader_of_keys(served, tmp_path))
+    assert (result.exit_code, result.stderr) == (0, "")
+    assert json.loads(result.stdout) == {"key": "a", "value": "1"}
 
 
 @pytest.mark.parametrize("fields", [{"owner": ""}, {"owner": "a\n"}, {"owner": "ann", "key": "k" * 401}])

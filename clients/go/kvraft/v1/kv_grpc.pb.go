@@ -71,7 +71,8 @@ type KvServiceClient interface {
 	// 256 read snapshots for streams, counts, exports and checks, and then returns OVERLOADED.
 	StreamRange(ctx context.Context, in *StreamRangeRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[StreamRangeResponse], error)
 	// Reads one page of the keys of all owners, such as for an export. An owner's keys are consecutive
-	// and ascending. It needs read access to all users. Each page has its own revision.
+	// and ascending. Each page has its own revision. Once keys with an owner have been used, it needs
+	// read access to all users.
 	ListOwnedKeys(ctx context.Context, in *ListOwnedKeysRequest, opts ...grpc.CallOption) (*ListOwnedKeysResponse, error)
 	// Writes or deletes a key if its modification revision is the expected one.
 	CompareAndSet(ctx context.Context, in *CompareAndSetRequest, opts ...grpc.CallOption) (*CompareAndSetResponse, error)
@@ -282,7 +283,8 @@ type KvServiceServer interface {
 	// 256 read snapshots for streams, counts, exports and checks, and then returns OVERLOADED.
 	StreamRange(*StreamRangeRequest, grpc.ServerStreamingServer[StreamRangeResponse]) error
 	// Reads one page of the keys of all owners, such as for an export. An owner's keys are consecutive
-	// and ascending. It needs read access to all users. Each page has its own revision.
+	// and ascending. Each page has its own revision. Once keys with an owner have been used, it needs
+	// read access to all users.
 	ListOwnedKeys(context.Context, *ListOwnedKeysRequest) (*ListOwnedKeysResponse, error)
 	// Writes or deletes a key if its modification revision is the expected one.
 	CompareAndSet(context.Context, *CompareAndSetRequest) (*CompareAndSetResponse, error)

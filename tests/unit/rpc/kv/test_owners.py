@@ -179,9 +179,9 @@ def test_each_part_of_a_transaction_needs_a_grant_for_the_owner(parts):
         convert(keys(WRITE), users(WRITE, "ben"))
 
 
-def test_a_listing_needs_a_grant_for_all_users():
+def test_a_listing_needs_a_grant_for_its_range():
+    """Its handler checks the grant for users, which `tests/unit/cli/test_owners.py` covers."""
     assert may(kv_pb2.ListOwnedKeysRequest(), keys(READ), users(READ))
-    assert not may(kv_pb2.ListOwnedKeysRequest(), keys(READ), users(READ, "a"))
     assert not may(kv_pb2.ListOwnedKeysRequest(), keys(READ, prefix=b"a"), users(READ))
 
 
