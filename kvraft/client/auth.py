@@ -6,11 +6,13 @@ import hashlib
 from collections.abc import Collection, Sequence
 from dataclasses import dataclass
 from datetime import UTC, datetime, timedelta
+from functools import partial
 from typing import Any, TypeVar
 
 from google.protobuf.message import Message
 
 from kvraft.api.authorization import new_token
+from kvraft.api.reasons import Reason
 from kvraft.api.subjects import user_id_of as user_id_of  # noqa: PLC0414 - `kvraft.client` exports it
 from kvraft.client.arguments import checked
 from kvraft.client.auth_results import AuthRole, AuthState, Issuer, Principal, Token, WhoAmIResult  # noqa: F401 - for old pickles
@@ -19,7 +21,7 @@ from kvraft.client.grants import Grant, Users  # noqa: F401 - for old pickles
 from kvraft.client.header import Header
 from kvraft.client.service import Service
 from kvraft.client.users.commands import write
-from kvraft.client.users.keep import KEEP, Keep
+from kvraft.client.users.keep import KEEP, Keep, retry_conflicts
 from kvraft.client.wire.method import rpc
 from kvraft.v1 import auth_pb2
 
@@ -84,10 +86,15 @@ class Auth(Service):
         """Creates a principal, or changes the given settings. `roles` replaces all its roles.
         `operations_per_second` is a rate limit per node (0: unlimited); operations that free space are
         exempt. Raises NotFound for an unknown role."""
-        state = await self._failover.call(_GET, auth_pb2.GetAuthRequest(name=name))
-        stored = next((each for each in state.principals if each.name == name), auth_pb2.Principal())
-        principal = _updated(stored, name=name, roles=roles, operations_per_second=operations_per_second)
-        return await self._write("update_principal", auth_pb2.UpdatePrincipalRequest(principal=principal))
+
+        async def update() -> Header:
+            state = await self._failover.call(_GET, auth_pb2.GetAuthRequest(name=name))
+            stored = next((each for each in state.principals if each.name == name), auth_pb2.Principal())
+            principal = _updated(stored, name=name, roles=roles, operations_per_second=operations_per_second)
+            request = auth_pb2.UpdatePrincipalRequest(principal=principal, expected=stored)
+            return await self._write("update_principal", request)
+
+        return await retry_conflicts(Reason.PRINCIPAL_NOT_FOUND, update)
 
     async def delete_principal(self, name: str) -> Header:
         """Deletes a principal and its tokens. Raises NotFound."""
@@ -140,12 +147,11 @@ class Auth(Service):
 
         `required_claims` replaces the requirements that every token must meet, such as `["aal=aal2",
         "sts!=pending"]`. An empty list removes them."""
-        state = await self._failover.call(_GET, auth_pb2.GetAuthRequest(name=name))
-        issuer = _updated(
-            next((each for each in state.issuers if each.name == name), _NEW_ISSUER),
-            name=name,
+        update = partial(
+            self._update_issuer,
+            name,
+            jwks,
             audience=audience,
-            jwks=jwks or KEEP,
             operations_per_second=operations_per_second,
             jwks_url=jwks_url,
             audience_claim=audience_claim,
@@ -156,10 +162,20 @@ class Auth(Service):
             login_time_claim=login_time_claim,
             required_claims=required_claims,
         )
+        return await retry_conflicts(Reason.ISSUER_NOT_FOUND, update)
+
+    async def _update_issuer(self, name: str, jwks: str, **fields: Any) -> Header:
+        state = await self._failover.call(_GET, auth_pb2.GetAuthRequest(name=name))
+        stored = next((each for each in state.issuers if each.name == name), auth_pb2.Issuer())
+        issuer = _updated(stored if stored.name else _NEW_ISSUER, name=name, jwks=jwks or KEEP, **fields)
         if issuer.jwks_url:
             issuer.jwks = jwks  # the cluster keeps the keys that it has downloaded from the same URL
         request = auth_pb2.UpdateIssuerRequest(
-            issuer=issuer, secure_defaults=True, clear_required_claims=True, clear_rate_limit=True
+            issuer=issuer,
+            expected=stored,
+            secure_defaults=True,
+            clear_required_claims=True,
+            clear_rate_limit=True,
         )
         return await self._write("update_issuer", request)
 

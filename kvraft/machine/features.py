@@ -217,5 +217,7 @@ AUDITED_DELETIONS = 9
 """The audit log records deletions of data, logouts and revocations of leases."""
 BOUNDED_PURGES = 9
 """A purge can spare the messages that arrived after its caller read the queue."""
+CONDITIONAL_UPDATES = 9
+"""An update of a principal or subscription can require that it has not changed since it was read."""
 CHANNELS = 9
 """A group can be a channel."""

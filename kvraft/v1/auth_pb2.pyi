@@ -187,12 +187,14 @@ class DeleteRoleResponse(_message.Message):
     def __init__(self, header: _Optional[_Union[_common_pb2.ResponseHeader, _Mapping]] = ...) -> None: ...
 
 class UpdatePrincipalRequest(_message.Message):
-    __slots__ = ("principal", "request_id")
+    __slots__ = ("principal", "request_id", "expected")
     PRINCIPAL_FIELD_NUMBER: _ClassVar[int]
     REQUEST_ID_FIELD_NUMBER: _ClassVar[int]
+    EXPECTED_FIELD_NUMBER: _ClassVar[int]
     principal: Principal
     request_id: _common_pb2.RequestId
-    def __init__(self, principal: _Optional[_Union[Principal, _Mapping]] = ..., request_id: _Optional[_Union[_common_pb2.RequestId, _Mapping]] = ...) -> None: ...
+    expected: Principal
+    def __init__(self, principal: _Optional[_Union[Principal, _Mapping]] = ..., request_id: _Optional[_Union[_common_pb2.RequestId, _Mapping]] = ..., expected: _Optional[_Union[Principal, _Mapping]] = ...) -> None: ...
 
 class UpdatePrincipalResponse(_message.Message):
     __slots__ = ("header",)

@@ -19,7 +19,7 @@ from kvraft.v1 import message_pb2 as kvraft_dot_v1_dot_message__pb2
 from kvraft.v1 import operation_pb2 as kvraft_dot_v1_dot_operation__pb2
 
 
-DESCRIPTOR = _descriptors.add_file(b'\n\x16kvraft/v1/change.proto\x12\tkvraft.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x16kvraft/v1/common.proto\x1a\x17kvraft/v1/message.proto\x1a\x19kvraft/v1/operation.proto\"J\n\x19UpdateSubscriptionRequest\x12-\n\x0csubscription\x18\x01 \x01(\x0b\x32\x17.kvraft.v1.Subscription\"v\n\x1aUpdateSubscriptionResponse\x12)\n\x06header\x18\x01 \x01(\x0b\x32\x19.kvraft.v1.ResponseHeader\x12-\n\x0csubscription\x18\x02 \x01(\x0b\x32\x17.kvraft.v1.Subscription\"1\n\x19\x44\x65leteSubscriptionRequest\x12\x14\n\x0csubscription\x18\x01 \x01(\t\"X\n\x1a\x44\x65leteSubscriptionResponse\x12)\n\x06header\x18\x01 \x01(\x0b\x32\x19.kvraft.v1.ResponseHeader\x12\x0f\n\x07\x64\x65leted\x18\x02 \x01(\x08\"\x1a\n\x18ListSubscriptionsRequest\"\x9a\x01\n\x19ListSubscriptionsResponse\x12)\n\x06header\x18\x01 \x01(\x0b\x32\x19.kvraft.v1.ResponseHeader\x12\x34\n\rsubscriptions\x18\x02 \x03(\x0b\x32\x1d.kvraft.v1.SubscriptionStatus\x12\x1c\n\x14unavailable_cell_ids\x18\x03 \x03(\r\"\xb2\x01\n\x12SubscriptionStatus\x12-\n\x0csubscription\x18\x01 \x01(\x0b\x32\x17.kvraft.v1.Subscription\x12\x16\n\x0e\x62\x61\x63klog_events\x18\x02 \x01(\x04\x12\x15\n\rbacklog_bytes\x18\x03 \x01(\x04\x12&\n\x03lag\x18\x04 \x01(\x0b\x32\x19.google.protobuf.Duration\x12\x16\n\x0e\x64ropped_events\x18\x05 \x01(\x04\"\xb8\x01\n\x13LeaseChangesRequest\x12\x14\n\x0csubscription\x18\x01 \x01(\t\x12\x12\n\nmax_events\x18\x02 \x01(\r\x12\x31\n\x0elease_duration\x18\x03 \x01(\x0b\x32\x19.google.protobuf.Duration\x12\'\n\x04wait\x18\x04 \x01(\x0b\x32\x19.google.protobuf.Duration\x12\x1b\n\x0fsilent_messages\x18\x05 \x01(\x08\x42\x02\x18\x01\"j\n\x14LeaseChangesResponse\x12)\n\x06header\x18\x01 \x01(\x0b\x32\x19.kvraft.v1.ResponseHeader\x12\'\n\x07\x62\x61tches\x18\x02 \x03(\x0b\x32\x16.kvraft.v1.ChangeBatch2\xb2\x04\n\rChangeService\x12p\n\x12UpdateSubscription\x12$.kvraft.v1.UpdateSubscriptionRequest\x1a%.kvraft.v1.UpdateSubscriptionResponse\"\r\x90\x02\x02\xaa\xbb\x18\x06\x10\x07\x18\x03 \x02\x12p\n\x12\x44\x65leteSubscription\x12$.kvraft.v1.DeleteSubscriptionRequest\x1a%.kvraft.v1.DeleteSubscriptionResponse\"\r\x90\x02\x02\xaa\xbb\x18\x06\x10\x07\x18\x03 \x02\x12k\n\x11ListSubscriptions\x12#.kvraft.v1.ListSubscriptionsRequest\x1a$.kvraft.v1.ListSubscriptionsResponse\"\x0b\x90\x02\x01\xaa\xbb\x18\x04\x10\x07\x18\x01\x12^\n\x0cLeaseChanges\x12\x1e.kvraft.v1.LeaseChangesRequest\x1a\x1f.kvraft.v1.LeaseChangesResponse\"\r\x90\x02\x02\xaa\xbb\x18\x06\x10\x07\x18\x02 \x02\x12p\n\x12\x41\x63knowledgeChanges\x12$.kvraft.v1.AcknowledgeChangesRequest\x1a%.kvraft.v1.AcknowledgeChangesResponse\"\r\x90\x02\x02\xaa\xbb\x18\x06\x10\x07\x18\x02 \x02\x42\x33\n\rdev.kvraft.v1P\x01Z kvraft.dev/go/kvraft/v1;kvraftv1b\x06proto3')
+DESCRIPTOR = _descriptors.add_file(b'\n\x16kvraft/v1/change.proto\x12\tkvraft.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x16kvraft/v1/common.proto\x1a\x17kvraft/v1/message.proto\x1a\x19kvraft/v1/operation.proto\"{\n\x19UpdateSubscriptionRequest\x12-\n\x0csubscription\x18\x01 \x01(\x0b\x32\x17.kvraft.v1.Subscription\x12/\n\x08\x65xpected\x18\x02 \x01(\x0b\x32\x17.kvraft.v1.SubscriptionB\x04\xd8\xbb\x18\t\"v\n\x1aUpdateSubscriptionResponse\x12)\n\x06header\x18\x01 \x01(\x0b\x32\x19.kvraft.v1.ResponseHeader\x12-\n\x0csubscription\x18\x02 \x01(\x0b\x32\x17.kvraft.v1.Subscription\"1\n\x19\x44\x65leteSubscriptionRequest\x12\x14\n\x0csubscription\x18\x01 \x01(\t\"X\n\x1a\x44\x65leteSubscriptionResponse\x12)\n\x06header\x18\x01 \x01(\x0b\x32\x19.kvraft.v1.ResponseHeader\x12\x0f\n\x07\x64\x65leted\x18\x02 \x01(\x08\"\x1a\n\x18ListSubscriptionsRequest\"\x9a\x01\n\x19ListSubscriptionsResponse\x12)\n\x06header\x18\x01 \x01(\x0b\x32\x19.kvraft.v1.ResponseHeader\x12\x34\n\rsubscriptions\x18\x02 \x03(\x0b\x32\x1d.kvraft.v1.SubscriptionStatus\x12\x1c\n\x14unavailable_cell_ids\x18\x03 \x03(\r\"\xb2\x01\n\x12SubscriptionStatus\x12-\n\x0csubscription\x18\x01 \x01(\x0b\x32\x17.kvraft.v1.Subscription\x12\x16\n\x0e\x62\x61\x63klog_events\x18\x02 \x01(\x04\x12\x15\n\rbacklog_bytes\x18\x03 \x01(\x04\x12&\n\x03lag\x18\x04 \x01(\x0b\x32\x19.google.protobuf.Duration\x12\x16\n\x0e\x64ropped_events\x18\x05 \x01(\x04\"\xb8\x01\n\x13LeaseChangesRequest\x12\x14\n\x0csubscription\x18\x01 \x01(\t\x12\x12\n\nmax_events\x18\x02 \x01(\r\x12\x31\n\x0elease_duration\x18\x03 \x01(\x0b\x32\x19.google.protobuf.Duration\x12\'\n\x04wait\x18\x04 \x01(\x0b\x32\x19.google.protobuf.Duration\x12\x1b\n\x0fsilent_messages\x18\x05 \x01(\x08\x42\x02\x18\x01\"j\n\x14LeaseChangesResponse\x12)\n\x06header\x18\x01 \x01(\x0b\x32\x19.kvraft.v1.ResponseHeader\x12\'\n\x07\x62\x61tches\x18\x02 \x03(\x0b\x32\x16.kvraft.v1.ChangeBatch2\xb2\x04\n\rChangeService\x12p\n\x12UpdateSubscription\x12$.kvraft.v1.UpdateSubscriptionRequest\x1a%.kvraft.v1.UpdateSubscriptionResponse\"\r\x90\x02\x02\xaa\xbb\x18\x06\x10\x07\x18\x03 \x02\x12p\n\x12\x44\x65leteSubscription\x12$.kvraft.v1.DeleteSubscriptionRequest\x1a%.kvraft.v1.DeleteSubscriptionResponse\"\r\x90\x02\x02\xaa\xbb\x18\x06\x10\x07\x18\x03 \x02\x12k\n\x11ListSubscriptions\x12#.kvraft.v1.ListSubscriptionsRequest\x1a$.kvraft.v1.ListSubscriptionsResponse\"\x0b\x90\x02\x01\xaa\xbb\x18\x04\x10\x07\x18\x01\x12^\n\x0cLeaseChanges\x12\x1e.kvraft.v1.LeaseChangesRequest\x1a\x1f.kvraft.v1.LeaseChangesResponse\"\r\x90\x02\x02\xaa\xbb\x18\x06\x10\x07\x18\x02 \x02\x12p\n\x12\x41\x63knowledgeChanges\x12$.kvraft.v1.AcknowledgeChangesRequest\x1a%.kvraft.v1.AcknowledgeChangesResponse\"\r\x90\x02\x02\xaa\xbb\x18\x06\x10\x07\x18\x02 \x02\x42\x33\n\rdev.kvraft.v1P\x01Z kvraft.dev/go/kvraft/v1;kvraftv1b\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
@@ -27,6 +27,8 @@ _builder.BuildTopDescriptorsAndMessages(DESCRIPTOR, 'kvraft.v1.change_pb2', _glo
 if not _descriptor._USE_C_DESCRIPTORS:
   _globals['DESCRIPTOR']._loaded_options = None
   _globals['DESCRIPTOR']._serialized_options = b'\n\rdev.kvraft.v1P\001Z kvraft.dev/go/kvraft/v1;kvraftv1'
+  _globals['_UPDATESUBSCRIPTIONREQUEST'].fields_by_name['expected']._loaded_options = None
+  _globals['_UPDATESUBSCRIPTIONREQUEST'].fields_by_name['expected']._serialized_options = b'\330\273\030\t'
   _globals['_LEASECHANGESREQUEST'].fields_by_name['silent_messages']._loaded_options = None
   _globals['_LEASECHANGESREQUEST'].fields_by_name['silent_messages']._serialized_options = b'\030\001'
   _globals['_CHANGESERVICE'].methods_by_name['UpdateSubscription']._loaded_options = None
@@ -40,23 +42,23 @@ if not _descriptor._USE_C_DESCRIPTORS:
   _globals['_CHANGESERVICE'].methods_by_name['AcknowledgeChanges']._loaded_options = None
   _globals['_CHANGESERVICE'].methods_by_name['AcknowledgeChanges']._serialized_options = b'\220\002\002\252\273\030\006\020\007\030\002 \002'
   _globals['_UPDATESUBSCRIPTIONREQUEST']._serialized_start=145
-  _globals['_UPDATESUBSCRIPTIONREQUEST']._serialized_end=219
-  _globals['_UPDATESUBSCRIPTIONRESPONSE']._serialized_start=221
-  _globals['_UPDATESUBSCRIPTIONRESPONSE']._serialized_end=339
-  _globals['_DELETESUBSCRIPTIONREQUEST']._serialized_start=341
-  _globals['_DELETESUBSCRIPTIONREQUEST']._serialized_end=390
-  _globals['_DELETESUBSCRIPTIONRESPONSE']._serialized_start=392
-  _globals['_DELETESUBSCRIPTIONRESPONSE']._serialized_end=480
-  _globals['_LISTSUBSCRIPTIONSREQUEST']._serialized_start=482
-  _globals['_LISTSUBSCRIPTIONSREQUEST']._serialized_end=508
-  _globals['_LISTSUBSCRIPTIONSRESPONSE']._serialized_start=511
-  _globals['_LISTSUBSCRIPTIONSRESPONSE']._serialized_end=665
-  _globals['_SUBSCRIPTIONSTATUS']._serialized_start=668
-  _globals['_SUBSCRIPTIONSTATUS']._serialized_end=846
-  _globals['_LEASECHANGESREQUEST']._serialized_start=849
-  _globals['_LEASECHANGESREQUEST']._serialized_end=1033
-  _globals['_LEASECHANGESRESPONSE']._serialized_start=1035
-  _globals['_LEASECHANGESRESPONSE']._serialized_end=1141
-  _globals['_CHANGESERVICE']._serialized_start=1144
-  _globals['_CHANGESERVICE']._serialized_end=1706
+  _globals['_UPDATESUBSCRIPTIONREQUEST']._serialized_end=268
+  _globals['_UPDATESUBSCRIPTIONRESPONSE']._serialized_start=270
+  _globals['_UPDATESUBSCRIPTIONRESPONSE']._serialized_end=388
+  _globals['_DELETESUBSCRIPTIONREQUEST']._serialized_start=390
+  _globals['_DELETESUBSCRIPTIONREQUEST']._serialized_end=439
+  _globals['_DELETESUBSCRIPTIONRESPONSE']._serialized_start=441
+  _globals['_DELETESUBSCRIPTIONRESPONSE']._serialized_end=529
+  _globals['_LISTSUBSCRIPTIONSREQUEST']._serialized_start=531
+  _globals['_LISTSUBSCRIPTIONSREQUEST']._serialized_end=557
+  _globals['_LISTSUBSCRIPTIONSRESPONSE']._serialized_start=560
+  _globals['_LISTSUBSCRIPTIONSRESPONSE']._serialized_end=714
+  _globals['_SUBSCRIPTIONSTATUS']._serialized_start=717
+  _globals['_SUBSCRIPTIONSTATUS']._serialized_end=895
+  _globals['_LEASECHANGESREQUEST']._serialized_start=898
+  _globals['_LEASECHANGESREQUEST']._serialized_end=1082
+  _globals['_LEASECHANGESRESPONSE']._serialized_start=1084
+  _globals['_LEASECHANGESRESPONSE']._serialized_end=1190
+  _globals['_CHANGESERVICE']._serialized_start=1193
+  _globals['_CHANGESERVICE']._serialized_end=1755
 # @@protoc_insertion_point(module_scope)

@@ -13,10 +13,12 @@ from typing import ClassVar as _ClassVar, Optional as _Optional, Union as _Union
 DESCRIPTOR: _descriptor.FileDescriptor
 
 class UpdateSubscriptionRequest(_message.Message):
-    __slots__ = ("subscription",)
+    __slots__ = ("subscription", "expected")
     SUBSCRIPTION_FIELD_NUMBER: _ClassVar[int]
+    EXPECTED_FIELD_NUMBER: _ClassVar[int]
     subscription: _message_pb2.Subscription
-    def __init__(self, subscription: _Optional[_Union[_message_pb2.Subscription, _Mapping]] = ...) -> None: ...
+    expected: _message_pb2.Subscription
+    def __init__(self, subscription: _Optional[_Union[_message_pb2.Subscription, _Mapping]] = ..., expected: _Optional[_Union[_message_pb2.Subscription, _Mapping]] = ...) -> None: ...
 
 class UpdateSubscriptionResponse(_message.Message):
     __slots__ = ("header", "subscription")

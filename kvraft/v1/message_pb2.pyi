@@ -1604,10 +1604,12 @@ class AcknowledgeChangesResponse(_message.Message):
     def __init__(self, header: _Optional[_Union[_common_pb2.ResponseHeader, _Mapping]] = ..., acknowledged: _Optional[int] = ...) -> None: ...
 
 class UpdateSubscriptionCommand(_message.Message):
-    __slots__ = ("subscription",)
+    __slots__ = ("subscription", "expected")
     SUBSCRIPTION_FIELD_NUMBER: _ClassVar[int]
+    EXPECTED_FIELD_NUMBER: _ClassVar[int]
     subscription: Subscription
-    def __init__(self, subscription: _Optional[_Union[Subscription, _Mapping]] = ...) -> None: ...
+    expected: Subscription
+    def __init__(self, subscription: _Optional[_Union[Subscription, _Mapping]] = ..., expected: _Optional[_Union[Subscription, _Mapping]] = ...) -> None: ...
 
 class UpdateSubscriptionResult(_message.Message):
     __slots__ = ("subscription",)

@@ -65,12 +65,13 @@ def set_(
     if roles and no_roles:
         raise click.UsageError("specify either ROLE... or --no-roles")
     with connect(settings) as client:
-        if not roles and not no_roles:
+        given = roles if roles or no_roles else library.KEEP
+        if given is library.KEEP:
             roles = next((each.roles for each in client.auth.get().principals if each.name == name), ())
             if roles and operations_per_second is None:
                 raise click.UsageError(f"{name} has roles; specify ROLE..., --no-roles or a rate limit")
         rate = library.KEEP if operations_per_second is None else operations_per_second
-        header = client.auth.update_principal(name, roles, operations_per_second=rate)
+        header = client.auth.update_principal(name, given, operations_per_second=rate)
     show(settings, header, f"{name}: {' '.join(roles) or 'no roles'}")
 
 

@@ -6,6 +6,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 
 from kvraft.api.limits import CHANGE_AGE_MS_MAX, CHANGE_LEASE_S_MAX
+from kvraft.api.reasons import Reason
 from kvraft.client.arguments import check_number, checked, ignores_removed
 from kvraft.client.header import Header
 from kvraft.client.messaging import long_polls
@@ -22,7 +23,7 @@ from kvraft.client.messaging.change_results import (  # noqa: F401 - for old pic
 )
 from kvraft.client.service import Service
 from kvraft.client.users.commands import write
-from kvraft.client.users.keep import KEEP, Keep
+from kvraft.client.users.keep import KEEP, Keep, retry_conflicts
 from kvraft.client.wire.method import rpc
 from kvraft.v1 import change_pb2, message_pb2
 
@@ -100,22 +101,28 @@ class Changes(Service):
         keeps events for 7 days and up to 1 GiB per cell. Raises ValueError."""
         if max_age_s is not KEEP and max_age_s is not None:
             check_number("max_age_s", max_age_s, 1, CHANGE_AGE_MS_MAX // 1000)
-        listed = await self._failover.call(_LIST, change_pb2.ListSubscriptionsRequest())
-        stored = (each.subscription for each in listed.subscriptions if each.subscription.name == name)
-        subscription = next(stored, message_pb2.Subscription(name=name))
-        if kinds is not KEEP:
-            subscription.kinds[:] = [CHANGE_KIND_NUMBERS[each] for each in kinds]
-        if include_payloads is not KEEP:
-            subscription.include_payloads = include_payloads
-        if max_bytes is not KEEP:
-            subscription.max_bytes = max_bytes
-        if max_age_s is None:
-            subscription.ClearField("max_age")
-        elif max_age_s is not KEEP:
-            subscription.max_age.FromMilliseconds(round(max_age_s * 1000))
-        request = change_pb2.UpdateSubscriptionRequest(subscription=subscription)
-        response = await self._failover.call(rpc(change_pb2.UpdateSubscriptionResponse), request)
-        return SubscribeResult.of(response)
+
+        async def update() -> SubscribeResult:
+            listed = await self._failover.call(_LIST, change_pb2.ListSubscriptionsRequest())
+            found = (each.subscription for each in listed.subscriptions if each.subscription.name == name)
+            stored = next(found, message_pb2.Subscription())
+            request = change_pb2.UpdateSubscriptionRequest(subscription=stored, expected=stored)
+            subscription = request.subscription
+            subscription.name = name
+            if kinds is not KEEP:
+                subscription.kinds[:] = [CHANGE_KIND_NUMBERS[each] for each in kinds]
+            if include_payloads is not KEEP:
+                subscription.include_payloads = include_payloads
+            if max_bytes is not KEEP:
+                subscription.max_bytes = max_bytes
+            if max_age_s is None:
+                subscription.ClearField("max_age")
+            elif max_age_s is not KEEP:
+                subscription.max_age.FromMilliseconds(round(max_age_s * 1000))
+            response = await self._failover.call(rpc(change_pb2.UpdateSubscriptionResponse), request)
+            return SubscribeResult.of(response)
+
+        return await retry_conflicts(Reason.SUBSCRIPTION_NOT_FOUND, update)
 
     async def unsubscribe(self, name: str) -> UnsubscribeResult:
         """Deletes a subscription and its events, if it exists."""

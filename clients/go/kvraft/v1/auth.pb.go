@@ -1220,7 +1220,10 @@ type UpdatePrincipalRequest struct {
 	// Complete definition of the principal.
 	Principal *Principal `protobuf:"bytes,1,opt,name=principal,proto3" json:"principal,omitempty"`
 	// Optional. Deduplicates retries of this write.
-	RequestId     *RequestId `protobuf:"bytes,2,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
+	RequestId *RequestId `protobuf:"bytes,2,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
+	// If set, a change fails with PRINCIPAL_NOT_FOUND unless the stored principal equals this one. An
+	// empty one requires that none is stored.
+	Expected      *Principal `protobuf:"bytes,3,opt,name=expected,proto3" json:"expected,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1265,6 +1268,13 @@ func (x *UpdatePrincipalRequest) GetPrincipal() *Principal {
 func (x *UpdatePrincipalRequest) GetRequestId() *RequestId {
 	if x != nil {
 		return x.RequestId
+	}
+	return nil
+}
+
+func (x *UpdatePrincipalRequest) GetExpected() *Principal {
+	if x != nil {
+		return x.Expected
 	}
 	return nil
 }
@@ -1981,11 +1991,12 @@ const file_kvraft_v1_auth_proto_rawDesc = "" +
 	"\n" +
 	"request_id\x18\x02 \x01(\v2\x14.kvraft.v1.RequestIdR\trequestId\"G\n" +
 	"\x12DeleteRoleResponse\x121\n" +
-	"\x06header\x18\x01 \x01(\v2\x19.kvraft.v1.ResponseHeaderR\x06header\"\x81\x01\n" +
+	"\x06header\x18\x01 \x01(\v2\x19.kvraft.v1.ResponseHeaderR\x06header\"\xb9\x01\n" +
 	"\x16UpdatePrincipalRequest\x122\n" +
 	"\tprincipal\x18\x01 \x01(\v2\x14.kvraft.v1.PrincipalR\tprincipal\x123\n" +
 	"\n" +
-	"request_id\x18\x02 \x01(\v2\x14.kvraft.v1.RequestIdR\trequestId\"L\n" +
+	"request_id\x18\x02 \x01(\v2\x14.kvraft.v1.RequestIdR\trequestId\x126\n" +
+	"\bexpected\x18\x03 \x01(\v2\x14.kvraft.v1.PrincipalB\x04ػ\x18\tR\bexpected\"L\n" +
 	"\x17UpdatePrincipalResponse\x121\n" +
 	"\x06header\x18\x01 \x01(\v2\x19.kvraft.v1.ResponseHeaderR\x06header\"q\n" +
 	"\x16DeletePrincipalRequest\x12\"\n" +
@@ -2126,49 +2137,50 @@ var file_kvraft_v1_auth_proto_depIdxs = []int32{
 	33, // 23: kvraft.v1.DeleteRoleResponse.header:type_name -> kvraft.v1.ResponseHeader
 	2,  // 24: kvraft.v1.UpdatePrincipalRequest.principal:type_name -> kvraft.v1.Principal
 	34, // 25: kvraft.v1.UpdatePrincipalRequest.request_id:type_name -> kvraft.v1.RequestId
-	33, // 26: kvraft.v1.UpdatePrincipalResponse.header:type_name -> kvraft.v1.ResponseHeader
-	34, // 27: kvraft.v1.DeletePrincipalRequest.request_id:type_name -> kvraft.v1.RequestId
-	33, // 28: kvraft.v1.DeletePrincipalResponse.header:type_name -> kvraft.v1.ResponseHeader
-	32, // 29: kvraft.v1.CreateTokenRequest.expire_time:type_name -> google.protobuf.Timestamp
-	34, // 30: kvraft.v1.CreateTokenRequest.request_id:type_name -> kvraft.v1.RequestId
-	33, // 31: kvraft.v1.CreateTokenResponse.header:type_name -> kvraft.v1.ResponseHeader
-	34, // 32: kvraft.v1.DeleteTokenRequest.request_id:type_name -> kvraft.v1.RequestId
-	33, // 33: kvraft.v1.DeleteTokenResponse.header:type_name -> kvraft.v1.ResponseHeader
-	3,  // 34: kvraft.v1.UpdateIssuerRequest.issuer:type_name -> kvraft.v1.Issuer
-	34, // 35: kvraft.v1.UpdateIssuerRequest.request_id:type_name -> kvraft.v1.RequestId
-	3,  // 36: kvraft.v1.UpdateIssuerRequest.expected:type_name -> kvraft.v1.Issuer
-	33, // 37: kvraft.v1.UpdateIssuerResponse.header:type_name -> kvraft.v1.ResponseHeader
-	34, // 38: kvraft.v1.DeleteIssuerRequest.request_id:type_name -> kvraft.v1.RequestId
-	33, // 39: kvraft.v1.DeleteIssuerResponse.header:type_name -> kvraft.v1.ResponseHeader
-	5,  // 40: kvraft.v1.AuthService.WhoAmI:input_type -> kvraft.v1.WhoAmIRequest
-	7,  // 41: kvraft.v1.AuthService.GetAuth:input_type -> kvraft.v1.GetAuthRequest
-	9,  // 42: kvraft.v1.AuthService.EnableAuth:input_type -> kvraft.v1.EnableAuthRequest
-	11, // 43: kvraft.v1.AuthService.DisableAuth:input_type -> kvraft.v1.DisableAuthRequest
-	13, // 44: kvraft.v1.AuthService.UpdateRole:input_type -> kvraft.v1.UpdateRoleRequest
-	15, // 45: kvraft.v1.AuthService.DeleteRole:input_type -> kvraft.v1.DeleteRoleRequest
-	17, // 46: kvraft.v1.AuthService.UpdatePrincipal:input_type -> kvraft.v1.UpdatePrincipalRequest
-	19, // 47: kvraft.v1.AuthService.DeletePrincipal:input_type -> kvraft.v1.DeletePrincipalRequest
-	21, // 48: kvraft.v1.AuthService.CreateToken:input_type -> kvraft.v1.CreateTokenRequest
-	23, // 49: kvraft.v1.AuthService.DeleteToken:input_type -> kvraft.v1.DeleteTokenRequest
-	25, // 50: kvraft.v1.AuthService.UpdateIssuer:input_type -> kvraft.v1.UpdateIssuerRequest
-	27, // 51: kvraft.v1.AuthService.DeleteIssuer:input_type -> kvraft.v1.DeleteIssuerRequest
-	6,  // 52: kvraft.v1.AuthService.WhoAmI:output_type -> kvraft.v1.WhoAmIResponse
-	8,  // 53: kvraft.v1.AuthService.GetAuth:output_type -> kvraft.v1.GetAuthResponse
-	10, // 54: kvraft.v1.AuthService.EnableAuth:output_type -> kvraft.v1.EnableAuthResponse
-	12, // 55: kvraft.v1.AuthService.DisableAuth:output_type -> kvraft.v1.DisableAuthResponse
-	14, // 56: kvraft.v1.AuthService.UpdateRole:output_type -> kvraft.v1.UpdateRoleResponse
-	16, // 57: kvraft.v1.AuthService.DeleteRole:output_type -> kvraft.v1.DeleteRoleResponse
-	18, // 58: kvraft.v1.AuthService.UpdatePrincipal:output_type -> kvraft.v1.UpdatePrincipalResponse
-	20, // 59: kvraft.v1.AuthService.DeletePrincipal:output_type -> kvraft.v1.DeletePrincipalResponse
-	22, // 60: kvraft.v1.AuthService.CreateToken:output_type -> kvraft.v1.CreateTokenResponse
-	24, // 61: kvraft.v1.AuthService.DeleteToken:output_type -> kvraft.v1.DeleteTokenResponse
-	26, // 62: kvraft.v1.AuthService.UpdateIssuer:output_type -> kvraft.v1.UpdateIssuerResponse
-	28, // 63: kvraft.v1.AuthService.DeleteIssuer:output_type -> kvraft.v1.DeleteIssuerResponse
-	52, // [52:64] is the sub-list for method output_type
-	40, // [40:52] is the sub-list for method input_type
-	40, // [40:40] is the sub-list for extension type_name
-	40, // [40:40] is the sub-list for extension extendee
-	0,  // [0:40] is the sub-list for field type_name
+	2,  // 26: kvraft.v1.UpdatePrincipalRequest.expected:type_name -> kvraft.v1.Principal
+	33, // 27: kvraft.v1.UpdatePrincipalResponse.header:type_name -> kvraft.v1.ResponseHeader
+	34, // 28: kvraft.v1.DeletePrincipalRequest.request_id:type_name -> kvraft.v1.RequestId
+	33, // 29: kvraft.v1.DeletePrincipalResponse.header:type_name -> kvraft.v1.ResponseHeader
+	32, // 30: kvraft.v1.CreateTokenRequest.expire_time:type_name -> google.protobuf.Timestamp
+	34, // 31: kvraft.v1.CreateTokenRequest.request_id:type_name -> kvraft.v1.RequestId
+	33, // 32: kvraft.v1.CreateTokenResponse.header:type_name -> kvraft.v1.ResponseHeader
+	34, // 33: kvraft.v1.DeleteTokenRequest.request_id:type_name -> kvraft.v1.RequestId
+	33, // 34: kvraft.v1.DeleteTokenResponse.header:type_name -> kvraft.v1.ResponseHeader
+	3,  // 35: kvraft.v1.UpdateIssuerRequest.issuer:type_name -> kvraft.v1.Issuer
+	34, // 36: kvraft.v1.UpdateIssuerRequest.request_id:type_name -> kvraft.v1.RequestId
+	3,  // 37: kvraft.v1.UpdateIssuerRequest.expected:type_name -> kvraft.v1.Issuer
+	33, // 38: kvraft.v1.UpdateIssuerResponse.header:type_name -> kvraft.v1.ResponseHeader
+	34, // 39: kvraft.v1.DeleteIssuerRequest.request_id:type_name -> kvraft.v1.RequestId
+	33, // 40: kvraft.v1.DeleteIssuerResponse.header:type_name -> kvraft.v1.ResponseHeader
+	5,  // 41: kvraft.v1.AuthService.WhoAmI:input_type -> kvraft.v1.WhoAmIRequest
+	7,  // 42: kvraft.v1.AuthService.GetAuth:input_type -> kvraft.v1.GetAuthRequest
+	9,  // 43: kvraft.v1.AuthService.EnableAuth:input_type -> kvraft.v1.EnableAuthRequest
+	11, // 44: kvraft.v1.AuthService.DisableAuth:input_type -> kvraft.v1.DisableAuthRequest
+	13, // 45: kvraft.v1.AuthService.UpdateRole:input_type -> kvraft.v1.UpdateRoleRequest
+	15, // 46: kvraft.v1.AuthService.DeleteRole:input_type -> kvraft.v1.DeleteRoleRequest
+	17, // 47: kvraft.v1.AuthService.UpdatePrincipal:input_type -> kvraft.v1.UpdatePrincipalRequest
+	19, // 48: kvraft.v1.AuthService.DeletePrincipal:input_type -> kvraft.v1.DeletePrincipalRequest
+	21, // 49: kvraft.v1.AuthService.CreateToken:input_type -> kvraft.v1.CreateTokenRequest
+	23, // 50: kvraft.v1.AuthService.DeleteToken:input_type -> kvraft.v1.DeleteTokenRequest
+	25, // 51: kvraft.v1.AuthService.UpdateIssuer:input_type -> kvraft.v1.UpdateIssuerRequest
+	27, // 52: kvraft.v1.AuthService.DeleteIssuer:input_type -> kvraft.v1.DeleteIssuerRequest
+	6,  // 53: kvraft.v1.AuthService.WhoAmI:output_type -> kvraft.v1.WhoAmIResponse
+	8,  // 54: kvraft.v1.AuthService.GetAuth:output_type -> kvraft.v1.GetAuthResponse
+	10, // 55: kvraft.v1.AuthService.EnableAuth:output_type -> kvraft.v1.EnableAuthResponse
+	12, // 56: kvraft.v1.AuthService.DisableAuth:output_type -> kvraft.v1.DisableAuthResponse
+	14, // 57: kvraft.v1.AuthService.UpdateRole:output_type -> kvraft.v1.UpdateRoleResponse
+	16, // 58: kvraft.v1.AuthService.DeleteRole:output_type -> kvraft.v1.DeleteRoleResponse
+	18, // 59: kvraft.v1.AuthService.UpdatePrincipal:output_type -> kvraft.v1.UpdatePrincipalResponse
+	20, // 60: kvraft.v1.AuthService.DeletePrincipal:output_type -> kvraft.v1.DeletePrincipalResponse
+	22, // 61: kvraft.v1.AuthService.CreateToken:output_type -> kvraft.v1.CreateTokenResponse
+	24, // 62: kvraft.v1.AuthService.DeleteToken:output_type -> kvraft.v1.DeleteTokenResponse
+	26, // 63: kvraft.v1.AuthService.UpdateIssuer:output_type -> kvraft.v1.UpdateIssuerResponse
+	28, // 64: kvraft.v1.AuthService.DeleteIssuer:output_type -> kvraft.v1.DeleteIssuerResponse
+	53, // [53:65] is the sub-list for method output_type
+	41, // [41:53] is the sub-list for method input_type
+	41, // [41:41] is the sub-list for extension type_name
+	41, // [41:41] is the sub-list for extension extendee
+	0,  // [0:41] is the sub-list for field type_name
 }
 
 func init() { file_kvraft_v1_auth_proto_init() }

@@ -33,7 +33,10 @@ const (
 type UpdateSubscriptionRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The subscription. Unset options get their defaults.
-	Subscription  *Subscription `protobuf:"bytes,1,opt,name=subscription,proto3" json:"subscription,omitempty"`
+	Subscription *Subscription `protobuf:"bytes,1,opt,name=subscription,proto3" json:"subscription,omitempty"`
+	// If set, a change fails with SUBSCRIPTION_NOT_FOUND unless the stored subscription equals this
+	// one. An empty one requires that none is stored.
+	Expected      *Subscription `protobuf:"bytes,2,opt,name=expected,proto3" json:"expected,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -71,6 +74,13 @@ func (*UpdateSubscriptionRequest) Descriptor() ([]byte, []int) {
 func (x *UpdateSubscriptionRequest) GetSubscription() *Subscription {
 	if x != nil {
 		return x.Subscription
+	}
+	return nil
+}
+
+func (x *UpdateSubscriptionRequest) GetExpected() *Subscription {
+	if x != nil {
+		return x.Expected
 	}
 	return nil
 }
@@ -558,9 +568,10 @@ var File_kvraft_v1_change_proto protoreflect.FileDescriptor
 
 const file_kvraft_v1_change_proto_rawDesc = "" +
 	"\n" +
-	"\x16kvraft/v1/change.proto\x12\tkvraft.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x16kvraft/v1/common.proto\x1a\x17kvraft/v1/message.proto\x1a\x19kvraft/v1/operation.proto\"X\n" +
+	"\x16kvraft/v1/change.proto\x12\tkvraft.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x16kvraft/v1/common.proto\x1a\x17kvraft/v1/message.proto\x1a\x19kvraft/v1/operation.proto\"\x93\x01\n" +
 	"\x19UpdateSubscriptionRequest\x12;\n" +
-	"\fsubscription\x18\x01 \x01(\v2\x17.kvraft.v1.SubscriptionR\fsubscription\"\x8c\x01\n" +
+	"\fsubscription\x18\x01 \x01(\v2\x17.kvraft.v1.SubscriptionR\fsubscription\x129\n" +
+	"\bexpected\x18\x02 \x01(\v2\x17.kvraft.v1.SubscriptionB\x04ػ\x18\tR\bexpected\"\x8c\x01\n" +
 	"\x1aUpdateSubscriptionResponse\x121\n" +
 	"\x06header\x18\x01 \x01(\v2\x19.kvraft.v1.ResponseHeaderR\x06header\x12;\n" +
 	"\fsubscription\x18\x02 \x01(\v2\x17.kvraft.v1.SubscriptionR\fsubscription\"?\n" +
@@ -630,32 +641,33 @@ var file_kvraft_v1_change_proto_goTypes = []any{
 }
 var file_kvraft_v1_change_proto_depIdxs = []int32{
 	9,  // 0: kvraft.v1.UpdateSubscriptionRequest.subscription:type_name -> kvraft.v1.Subscription
-	10, // 1: kvraft.v1.UpdateSubscriptionResponse.header:type_name -> kvraft.v1.ResponseHeader
-	9,  // 2: kvraft.v1.UpdateSubscriptionResponse.subscription:type_name -> kvraft.v1.Subscription
-	10, // 3: kvraft.v1.DeleteSubscriptionResponse.header:type_name -> kvraft.v1.ResponseHeader
-	10, // 4: kvraft.v1.ListSubscriptionsResponse.header:type_name -> kvraft.v1.ResponseHeader
-	6,  // 5: kvraft.v1.ListSubscriptionsResponse.subscriptions:type_name -> kvraft.v1.SubscriptionStatus
-	9,  // 6: kvraft.v1.SubscriptionStatus.subscription:type_name -> kvraft.v1.Subscription
-	11, // 7: kvraft.v1.SubscriptionStatus.lag:type_name -> google.protobuf.Duration
-	11, // 8: kvraft.v1.LeaseChangesRequest.lease_duration:type_name -> google.protobuf.Duration
-	11, // 9: kvraft.v1.LeaseChangesRequest.wait:type_name -> google.protobuf.Duration
-	10, // 10: kvraft.v1.LeaseChangesResponse.header:type_name -> kvraft.v1.ResponseHeader
-	12, // 11: kvraft.v1.LeaseChangesResponse.batches:type_name -> kvraft.v1.ChangeBatch
-	0,  // 12: kvraft.v1.ChangeService.UpdateSubscription:input_type -> kvraft.v1.UpdateSubscriptionRequest
-	2,  // 13: kvraft.v1.ChangeService.DeleteSubscription:input_type -> kvraft.v1.DeleteSubscriptionRequest
-	4,  // 14: kvraft.v1.ChangeService.ListSubscriptions:input_type -> kvraft.v1.ListSubscriptionsRequest
-	7,  // 15: kvraft.v1.ChangeService.LeaseChanges:input_type -> kvraft.v1.LeaseChangesRequest
-	13, // 16: kvraft.v1.ChangeService.AcknowledgeChanges:input_type -> kvraft.v1.AcknowledgeChangesRequest
-	1,  // 17: kvraft.v1.ChangeService.UpdateSubscription:output_type -> kvraft.v1.UpdateSubscriptionResponse
-	3,  // 18: kvraft.v1.ChangeService.DeleteSubscription:output_type -> kvraft.v1.DeleteSubscriptionResponse
-	5,  // 19: kvraft.v1.ChangeService.ListSubscriptions:output_type -> kvraft.v1.ListSubscriptionsResponse
-	8,  // 20: kvraft.v1.ChangeService.LeaseChanges:output_type -> kvraft.v1.LeaseChangesResponse
-	14, // 21: kvraft.v1.ChangeService.AcknowledgeChanges:output_type -> kvraft.v1.AcknowledgeChangesResponse
-	17, // [17:22] is the sub-list for method output_type
-	12, // [12:17] is the sub-list for method input_type
-	12, // [12:12] is the sub-list for extension type_name
-	12, // [12:12] is the sub-list for extension extendee
-	0,  // [0:12] is the sub-list for field type_name
+	9,  // 1: kvraft.v1.UpdateSubscriptionRequest.expected:type_name -> kvraft.v1.Subscription
+	10, // 2: kvraft.v1.UpdateSubscriptionResponse.header:type_name -> kvraft.v1.ResponseHeader
+	9,  // 3: kvraft.v1.UpdateSubscriptionResponse.subscription:type_name -> kvraft.v1.Subscription
+	10, // 4: kvraft.v1.DeleteSubscriptionResponse.header:type_name -> kvraft.v1.ResponseHeader
+	10, // 5: kvraft.v1.ListSubscriptionsResponse.header:type_name -> kvraft.v1.ResponseHeader
+	6,  // 6: kvraft.v1.ListSubscriptionsResponse.subscriptions:type_name -> kvraft.v1.SubscriptionStatus
+	9,  // 7: kvraft.v1.SubscriptionStatus.subscription:type_name -> kvraft.v1.Subscription
+	11, // 8: kvraft.v1.SubscriptionStatus.lag:type_name -> google.protobuf.Duration
+	11, // 9: kvraft.v1.LeaseChangesRequest.lease_duration:type_name -> google.protobuf.Duration
+	11, // 10: kvraft.v1.LeaseChangesRequest.wait:type_name -> google.protobuf.Duration
+	10, // 11: kvraft.v1.LeaseChangesResponse.header:type_name -> kvraft.v1.ResponseHeader
+	12, // 12: kvraft.v1.LeaseChangesResponse.batches:type_name -> kvraft.v1.ChangeBatch
+	0,  // 13: kvraft.v1.ChangeService.UpdateSubscription:input_type -> kvraft.v1.UpdateSubscriptionRequest
+	2,  // 14: kvraft.v1.ChangeService.DeleteSubscription:input_type -> kvraft.v1.DeleteSubscriptionRequest
+	4,  // 15: kvraft.v1.ChangeService.ListSubscriptions:input_type -> kvraft.v1.ListSubscriptionsRequest
+	7,  // 16: kvraft.v1.ChangeService.LeaseChanges:input_type -> kvraft.v1.LeaseChangesRequest
+	13, // 17: kvraft.v1.ChangeService.AcknowledgeChanges:input_type -> kvraft.v1.AcknowledgeChangesRequest
+	1,  // 18: kvraft.v1.ChangeService.UpdateSubscription:output_type -> kvraft.v1.UpdateSubscriptionResponse
+	3,  // 19: kvraft.v1.ChangeService.DeleteSubscription:output_type -> kvraft.v1.DeleteSubscriptionResponse
+	5,  // 20: kvraft.v1.ChangeService.ListSubscriptions:output_type -> kvraft.v1.ListSubscriptionsResponse
+	8,  // 21: kvraft.v1.ChangeService.LeaseChanges:output_type -> kvraft.v1.LeaseChangesResponse
+	14, // 22: kvraft.v1.ChangeService.AcknowledgeChanges:output_type -> kvraft.v1.AcknowledgeChangesResponse
+	18, // [18:23] is the sub-list for method output_type
+	13, // [13:18] is the sub-list for method input_type
+	13, // [13:13] is the sub-list for extension type_name
+	13, // [13:13] is the sub-list for extension extendee
+	0,  // [0:13] is the sub-list for field type_name
 }
 
 func init() { file_kvraft_v1_change_proto_init() }

@@ -8469,7 +8469,9 @@ func (x *AcknowledgeChangesResponse) GetAcknowledged() uint32 {
 type UpdateSubscriptionCommand struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The subscription.
-	Subscription  *Subscription `protobuf:"bytes,1,opt,name=subscription,proto3" json:"subscription,omitempty"`
+	Subscription *Subscription `protobuf:"bytes,1,opt,name=subscription,proto3" json:"subscription,omitempty"`
+	// As in UpdateSubscriptionRequest.
+	Expected      *Subscription `protobuf:"bytes,2,opt,name=expected,proto3" json:"expected,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -8507,6 +8509,13 @@ func (*UpdateSubscriptionCommand) Descriptor() ([]byte, []int) {
 func (x *UpdateSubscriptionCommand) GetSubscription() *Subscription {
 	if x != nil {
 		return x.Subscription
+	}
+	return nil
+}
+
+func (x *UpdateSubscriptionCommand) GetExpected() *Subscription {
+	if x != nil {
+		return x.Expected
 	}
 	return nil
 }
@@ -11201,9 +11210,10 @@ const file_kvraft_v1_message_proto_rawDesc = "" +
 	"retryDelay\"s\n" +
 	"\x1aAcknowledgeChangesResponse\x121\n" +
 	"\x06header\x18\x01 \x01(\v2\x19.kvraft.v1.ResponseHeaderR\x06header\x12\"\n" +
-	"\facknowledged\x18\x02 \x01(\rR\facknowledged\"X\n" +
+	"\facknowledged\x18\x02 \x01(\rR\facknowledged\"\x8d\x01\n" +
 	"\x19UpdateSubscriptionCommand\x12;\n" +
-	"\fsubscription\x18\x01 \x01(\v2\x17.kvraft.v1.SubscriptionR\fsubscription\"W\n" +
+	"\fsubscription\x18\x01 \x01(\v2\x17.kvraft.v1.SubscriptionR\fsubscription\x123\n" +
+	"\bexpected\x18\x02 \x01(\v2\x17.kvraft.v1.SubscriptionR\bexpected\"W\n" +
 	"\x18UpdateSubscriptionResult\x12;\n" +
 	"\fsubscription\x18\x01 \x01(\v2\x17.kvraft.v1.SubscriptionR\fsubscription\"?\n" +
 	"\x19DeleteSubscriptionCommand\x12\"\n" +
@@ -11604,52 +11614,53 @@ var file_kvraft_v1_message_proto_depIdxs = []int32{
 	130, // 151: kvraft.v1.ChangeResult.retry_delay:type_name -> google.protobuf.Duration
 	129, // 152: kvraft.v1.AcknowledgeChangesResponse.header:type_name -> kvraft.v1.ResponseHeader
 	89,  // 153: kvraft.v1.UpdateSubscriptionCommand.subscription:type_name -> kvraft.v1.Subscription
-	89,  // 154: kvraft.v1.UpdateSubscriptionResult.subscription:type_name -> kvraft.v1.Subscription
-	91,  // 155: kvraft.v1.LeaseChangesResult.batches:type_name -> kvraft.v1.ChangeBatch
-	14,  // 156: kvraft.v1.MessageEvent.Reacted.reactions:type_name -> kvraft.v1.Reactions
-	1,   // 157: kvraft.v1.MessageEvent.Membership.change:type_name -> kvraft.v1.MembershipChange
-	7,   // 158: kvraft.v1.MessageEvent.Membership.role:type_name -> kvraft.v1.MessageEvent.Membership.GroupRole
-	24,  // 159: kvraft.v1.BatchSendMessagesResponse.Result.response:type_name -> kvraft.v1.SendMessageResponse
-	27,  // 160: kvraft.v1.BatchSendMessagesResponse.Result.error:type_name -> kvraft.v1.SendError
-	34,  // 161: kvraft.v1.ReceiveCommand.Acknowledge.nacks:type_name -> kvraft.v1.Nack
-	12,  // 162: kvraft.v1.ImportHistoryRequest.Item.message:type_name -> kvraft.v1.Message
-	123, // 163: kvraft.v1.ImportHistoryRequest.Item.reactions:type_name -> kvraft.v1.ImportHistoryRequest.Reaction
-	127, // 164: kvraft.v1.ImportHistoryRequest.ReadTime.time:type_name -> google.protobuf.Timestamp
-	9,   // 165: kvraft.v1.ImportHistoryResponse.Limit.kind:type_name -> kvraft.v1.ImportHistoryResponse.Limit.Kind
-	0,   // 166: kvraft.v1.PushEntry.Alert.content_type:type_name -> kvraft.v1.ContentType
-	23,  // 167: kvraft.v1.MessageService.SendMessage:input_type -> kvraft.v1.SendMessageRequest
-	25,  // 168: kvraft.v1.MessageService.BatchSendMessages:input_type -> kvraft.v1.BatchSendMessagesRequest
-	28,  // 169: kvraft.v1.MessageService.EditMessage:input_type -> kvraft.v1.EditMessageRequest
-	30,  // 170: kvraft.v1.MessageService.DeleteMessage:input_type -> kvraft.v1.DeleteMessageRequest
-	32,  // 171: kvraft.v1.MessageService.ReceiveMessages:input_type -> kvraft.v1.ReceiveMessagesRequest
-	39,  // 172: kvraft.v1.MessageService.PullMessages:input_type -> kvraft.v1.PullMessagesRequest
-	41,  // 173: kvraft.v1.MessageService.LeaseMessages:input_type -> kvraft.v1.LeaseMessagesRequest
-	45,  // 174: kvraft.v1.MessageService.AcknowledgeMessages:input_type -> kvraft.v1.AcknowledgeMessagesRequest
-	48,  // 175: kvraft.v1.MessageService.GetQueue:input_type -> kvraft.v1.GetQueueRequest
-	50,  // 176: kvraft.v1.MessageService.ListQueues:input_type -> kvraft.v1.ListQueuesRequest
-	52,  // 177: kvraft.v1.MessageService.PurgeQueue:input_type -> kvraft.v1.PurgeQueueRequest
-	55,  // 178: kvraft.v1.MessageService.ListDeadLetters:input_type -> kvraft.v1.ListDeadLettersRequest
-	57,  // 179: kvraft.v1.MessageService.RedriveDeadLetters:input_type -> kvraft.v1.RedriveDeadLettersRequest
-	59,  // 180: kvraft.v1.MessageService.DeleteDeadLetters:input_type -> kvraft.v1.DeleteDeadLettersRequest
-	24,  // 181: kvraft.v1.MessageService.SendMessage:output_type -> kvraft.v1.SendMessageResponse
-	26,  // 182: kvraft.v1.MessageService.BatchSendMessages:output_type -> kvraft.v1.BatchSendMessagesResponse
-	29,  // 183: kvraft.v1.MessageService.EditMessage:output_type -> kvraft.v1.EditMessageResponse
-	31,  // 184: kvraft.v1.MessageService.DeleteMessage:output_type -> kvraft.v1.DeleteMessageResponse
-	35,  // 185: kvraft.v1.MessageService.ReceiveMessages:output_type -> kvraft.v1.ReceiveMessagesResponse
-	40,  // 186: kvraft.v1.MessageService.PullMessages:output_type -> kvraft.v1.PullMessagesResponse
-	42,  // 187: kvraft.v1.MessageService.LeaseMessages:output_type -> kvraft.v1.LeaseMessagesResponse
-	46,  // 188: kvraft.v1.MessageService.AcknowledgeMessages:output_type -> kvraft.v1.AcknowledgeMessagesResponse
-	49,  // 189: kvraft.v1.MessageService.GetQueue:output_type -> kvraft.v1.GetQueueResponse
-	51,  // 190: kvraft.v1.MessageService.ListQueues:output_type -> kvraft.v1.ListQueuesResponse
-	53,  // 191: kvraft.v1.MessageService.PurgeQueue:output_type -> kvraft.v1.PurgeQueueResponse
-	56,  // 192: kvraft.v1.MessageService.ListDeadLetters:output_type -> kvraft.v1.ListDeadLettersResponse
-	58,  // 193: kvraft.v1.MessageService.RedriveDeadLetters:output_type -> kvraft.v1.RedriveDeadLettersResponse
-	60,  // 194: kvraft.v1.MessageService.DeleteDeadLetters:output_type -> kvraft.v1.DeleteDeadLettersResponse
-	181, // [181:195] is the sub-list for method output_type
-	167, // [167:181] is the sub-list for method input_type
-	167, // [167:167] is the sub-list for extension type_name
-	167, // [167:167] is the sub-list for extension extendee
-	0,   // [0:167] is the sub-list for field type_name
+	89,  // 154: kvraft.v1.UpdateSubscriptionCommand.expected:type_name -> kvraft.v1.Subscription
+	89,  // 155: kvraft.v1.UpdateSubscriptionResult.subscription:type_name -> kvraft.v1.Subscription
+	91,  // 156: kvraft.v1.LeaseChangesResult.batches:type_name -> kvraft.v1.ChangeBatch
+	14,  // 157: kvraft.v1.MessageEvent.Reacted.reactions:type_name -> kvraft.v1.Reactions
+	1,   // 158: kvraft.v1.MessageEvent.Membership.change:type_name -> kvraft.v1.MembershipChange
+	7,   // 159: kvraft.v1.MessageEvent.Membership.role:type_name -> kvraft.v1.MessageEvent.Membership.GroupRole
+	24,  // 160: kvraft.v1.BatchSendMessagesResponse.Result.response:type_name -> kvraft.v1.SendMessageResponse
+	27,  // 161: kvraft.v1.BatchSendMessagesResponse.Result.error:type_name -> kvraft.v1.SendError
+	34,  // 162: kvraft.v1.ReceiveCommand.Acknowledge.nacks:type_name -> kvraft.v1.Nack
+	12,  // 163: kvraft.v1.ImportHistoryRequest.Item.message:type_name -> kvraft.v1.Message
+	123, // 164: kvraft.v1.ImportHistoryRequest.Item.reactions:type_name -> kvraft.v1.ImportHistoryRequest.Reaction
+	127, // 165: kvraft.v1.ImportHistoryRequest.ReadTime.time:type_name -> google.protobuf.Timestamp
+	9,   // 166: kvraft.v1.ImportHistoryResponse.Limit.kind:type_name -> kvraft.v1.ImportHistoryResponse.Limit.Kind
+	0,   // 167: kvraft.v1.PushEntry.Alert.content_type:type_name -> kvraft.v1.ContentType
+	23,  // 168: kvraft.v1.MessageService.SendMessage:input_type -> kvraft.v1.SendMessageRequest
+	25,  // 169: kvraft.v1.MessageService.BatchSendMessages:input_type -> kvraft.v1.BatchSendMessagesRequest
+	28,  // 170: kvraft.v1.MessageService.EditMessage:input_type -> kvraft.v1.EditMessageRequest
+	30,  // 171: kvraft.v1.MessageService.DeleteMessage:input_type -> kvraft.v1.DeleteMessageRequest
+	32,  // 172: kvraft.v1.MessageService.ReceiveMessages:input_type -> kvraft.v1.ReceiveMessagesRequest
+	39,  // 173: kvraft.v1.MessageService.PullMessages:input_type -> kvraft.v1.PullMessagesRequest
+	41,  // 174: kvraft.v1.MessageService.LeaseMessages:input_type -> kvraft.v1.LeaseMessagesRequest
+	45,  // 175: kvraft.v1.MessageService.AcknowledgeMessages:input_type -> kvraft.v1.AcknowledgeMessagesRequest
+	48,  // 176: kvraft.v1.MessageService.GetQueue:input_type -> kvraft.v1.GetQueueRequest
+	50,  // 177: kvraft.v1.MessageService.ListQueues:input_type -> kvraft.v1.ListQueuesRequest
+	52,  // 178: kvraft.v1.MessageService.PurgeQueue:input_type -> kvraft.v1.PurgeQueueRequest
+	55,  // 179: kvraft.v1.MessageService.ListDeadLetters:input_type -> kvraft.v1.ListDeadLettersRequest
+	57,  // 180: kvraft.v1.MessageService.RedriveDeadLetters:input_type -> kvraft.v1.RedriveDeadLettersRequest
+	59,  // 181: kvraft.v1.MessageService.DeleteDeadLetters:input_type -> kvraft.v1.DeleteDeadLettersRequest
+	24,  // 182: kvraft.v1.MessageService.SendMessage:output_type -> kvraft.v1.SendMessageResponse
+	26,  // 183: kvraft.v1.MessageService.BatchSendMessages:output_type -> kvraft.v1.BatchSendMessagesResponse
+	29,  // 184: kvraft.v1.MessageService.EditMessage:output_type -> kvraft.v1.EditMessageResponse
+	31,  // 185: kvraft.v1.MessageService.DeleteMessage:output_type -> kvraft.v1.DeleteMessageResponse
+	35,  // 186: kvraft.v1.MessageService.ReceiveMessages:output_type -> kvraft.v1.ReceiveMessagesResponse
+	40,  // 187: kvraft.v1.MessageService.PullMessages:output_type -> kvraft.v1.PullMessagesResponse
+	42,  // 188: kvraft.v1.MessageService.LeaseMessages:output_type -> kvraft.v1.LeaseMessagesResponse
+	46,  // 189: kvraft.v1.MessageService.AcknowledgeMessages:output_type -> kvraft.v1.AcknowledgeMessagesResponse
+	49,  // 190: kvraft.v1.MessageService.GetQueue:output_type -> kvraft.v1.GetQueueResponse
+	51,  // 191: kvraft.v1.MessageService.ListQueues:output_type -> kvraft.v1.ListQueuesResponse
+	53,  // 192: kvraft.v1.MessageService.PurgeQueue:output_type -> kvraft.v1.PurgeQueueResponse
+	56,  // 193: kvraft.v1.MessageService.ListDeadLetters:output_type -> kvraft.v1.ListDeadLettersResponse
+	58,  // 194: kvraft.v1.MessageService.RedriveDeadLetters:output_type -> kvraft.v1.RedriveDeadLettersResponse
+	60,  // 195: kvraft.v1.MessageService.DeleteDeadLetters:output_type -> kvraft.v1.DeleteDeadLettersResponse
+	182, // [182:196] is the sub-list for method output_type
+	168, // [168:182] is the sub-list for method input_type
+	168, // [168:168] is the sub-list for extension type_name
+	168, // [168:168] is the sub-list for extension extendee
+	0,   // [0:168] is the sub-list for field type_name
 }
 
 func init() { file_kvraft_v1_message_proto_init() }

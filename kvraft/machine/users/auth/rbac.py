@@ -180,6 +180,10 @@ def update_principal(
 ) -> auth_pb2.UpdatePrincipalResponse | Failed:
     """Creates or replaces a principal. Its roles must exist."""
     principal = request.principal
+    if space.level >= features.CONDITIONAL_UPDATES and request.HasField("expected"):
+        stored = auth_pb2.Principal.FromString(space.get(keys.principal_key(principal.name)) or b"")
+        if stored not in (request.expected, principal):
+            return Failed(Reason.PRINCIPAL_NOT_FOUND, name=principal.name)
     for role in principal.roles:
         if role not in BUILT_IN and space.get(keys.role_key(role)) is None:
             return Failed(Reason.ROLE_NOT_FOUND, name=role)

@@ -13,6 +13,7 @@ from functools import lru_cache
 from kvraft.api.limits import CHANGE_AGE_MS_DEFAULT, CHANGE_BYTES_DEFAULT, SUBSCRIPTIONS_MAX
 from kvraft.api.reasons import Reason
 from kvraft.internal.v1.row_pb2 import SubscriptionsRow
+from kvraft.machine import features
 from kvraft.machine.results import Failed
 from kvraft.machine.users.auth import rbac
 from kvraft.machine.users.core import keys
@@ -104,6 +105,12 @@ def update(
     )
     subscription.max_age.FromMilliseconds(given.max_age.ToMilliseconds() or CHANGE_AGE_MS_DEFAULT)
     known = find(space.state, given.name)
+    if space.level >= features.CONDITIONAL_UPDATES and request.HasField("expected"):
+        current = next(
+            (each.subscription for each in items if each not in others), message_pb2.Subscription()
+        )
+        if current not in (request.expected, subscription):  # a retry finds its own result
+            return Failed(Reason.SUBSCRIPTION_NOT_FOUND)
     item = SubscriptionsRow.Item(id=space.revision if known is None else known.id, subscription=subscription)
     _store(space, [*others, item], f"UpdateSubscription {given.name}")
     return message_pb2.UpdateSubscriptionResult(subscription=subscription)

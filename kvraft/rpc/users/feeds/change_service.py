@@ -41,6 +41,8 @@ class ChangeServicer(UserService):
     ) -> change_pb2.UpdateSubscriptionResponse:
         """Stores a subscription, and succeeds only once every cell records events for it."""
         command = message_pb2.UpdateSubscriptionCommand(subscription=request.subscription)
+        if request.HasField("expected"):
+            command.expected.CopyFrom(request.expected)
         command.DiscardUnknownFields()
         check_update(command)
         header, result = await self._write("update_subscription", command)
