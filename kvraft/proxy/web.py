@@ -1,6 +1,6 @@
 """The settings that `kvraft gateway`, `kvraft console` and `kvraft etcd` share."""
 
-from collections.abc import Collection
+from collections.abc import Collection, Mapping
 from dataclasses import dataclass
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated
@@ -9,6 +9,7 @@ from kvraft.api.addresses import is_loopback
 from kvraft.api.authorization import LAST_OPEN_LEVEL
 from kvraft.api.origins import is_among
 from kvraft.config.clients import ClientSettings
+from kvraft.config.reader import Keys
 from kvraft.config.values import ADDRESS, BOOLEAN, FILE, SECRET_FILE, integer, seconds
 from kvraft.process.logs import configure_logs
 from kvraft.tls import expiry
@@ -43,6 +44,12 @@ class WebSettings(ClientSettings):
     require_auth: Annotated[bool | None, BOOLEAN] = None
     """Refuse requests while the cluster's auth is disabled (default: true, unless `listen` is a loopback
     address or `tls_client_ca_file` is set)."""
+
+    @classmethod
+    def ignored_variables(cls, environment: Mapping[str, str], in_file: Keys, in_flags: Keys) -> Keys:
+        """Adds the variables that secure a node's port, because a node may share this environment."""
+        of_node = {"insecure", "tls_cert_file", "tls_key_file", "tls_client_ca_file"}
+        return {*super().ignored_variables(environment, in_file, in_flags), *of_node}
 
     @property
     def may_require_auth(self) -> bool:

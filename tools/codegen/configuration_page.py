@@ -42,7 +42,7 @@ seconds, or days for `--days` and `--token-days`.
 A process that connects to a cluster shares kvctl's variables. It uses `KVRAFT_CA_FILE`, `KVRAFT_CERT_FILE`,
 `KVRAFT_KEY_FILE` and `KVRAFT_TOKEN_FILE` only if its endpoints come from `KVRAFT_ENDPOINTS`, and only as
 defaults: a key or flag for one TLS file replaces all three variables. A push worker whose file has
-`endpoints` ignores kvctl's variables.
+`endpoints` ignores kvctl's variables. Only a node reads `KVRAFT_INSECURE` and `KVRAFT_TLS_*`.
 
 ## Node settings
 

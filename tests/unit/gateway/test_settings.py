@@ -116,3 +116,15 @@ def test_the_check_refuses_what_a_start_refuses(check, text, problem):
     result = check(text)
     assert result.exit_code == 2
     assert problem in result.stderr
+
+
+@pytest.mark.parametrize("name", ["TLS_CERT_FILE", "TLS_KEY_FILE", "TLS_CLIENT_CA_FILE"])
+def test_a_gateway_does_not_take_the_tls_files_of_a_node(settings, tmp_path, name):
+    (tmp_path / "node.pem").touch(0o600)
+    assert not settings("", **{f"KVRAFT_{name}": "node.pem"}).server_tls.cert_file
+
+
+def test_an_insecure_node_does_not_make_a_gateway_insecure(check):
+    result = check('listen = "0.0.0.0:8080"\n', KVRAFT_INSECURE="true")
+    assert result.exit_code == 2
+    assert "plaintext" in result.output
