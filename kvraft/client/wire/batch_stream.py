@@ -41,6 +41,7 @@ from kvraft.client.wire.status import (
     error_of_batch,
     last_started_tag,
     never_arrived,
+    without_outcome,
 )
 from kvraft.v1 import pipeline_pb2
 
@@ -549,7 +550,8 @@ def _in_doubt(error: KvraftError, *, maybe_applied: bool) -> KvraftError:
     """Returns the error of a call whose stream has ended, with an unknown outcome if it was in flight."""
     if maybe_applied and error.applied == "no":
         return OutcomeUnknown(
-            f"{error} The write was in flight and may have been applied: read before writing again.",
+            f"{without_outcome(str(error))} The write was in flight and may have been applied: read before "
+            "writing again.",
             reason=error.reason,
         )
     return error

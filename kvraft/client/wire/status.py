@@ -227,7 +227,9 @@ def _error(
     applied: Applied = details.applied if writes else "no"
 
     outcome = ""
-    if writes and not (applied == "no" and _SAID in text):
+    if applied == "unknown" and "may have been applied" in text:
+        outcome = "" if read_first else " It is safe to retry the same call."
+    elif writes and not (applied == "no" and _SAID in text):
         outcome = " It was not applied." if applied == "no" else f" {_IN_DOUBT[read_first]}"
     known = Reason.__members__.get(reason)
     message = f"{call} at {endpoint} failed: {text.rstrip('.') or code.name} [{reason}].{outcome}"

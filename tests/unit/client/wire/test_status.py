@@ -252,6 +252,12 @@ def test_the_message_says_what_happened_whether_it_was_applied_and_what_to_do() 
     assert "applied" not in str(error(bare(Code.UNAVAILABLE, "Socket closed"), writes=False))
 
 
+@pytest.mark.parametrize("reason", [each for each in Reason if each.applied == "unknown"])
+def test_the_message_states_an_unknown_outcome_once(reason: Reason) -> None:
+    status = detailed(Code[reason.code], info(reason.name, "unknown"), text=str(RequestError.of(reason)))
+    assert str(error(status, writes=True)).count("may have been applied") == 1
+
+
 @pytest.mark.parametrize(("endpoint", "has_hint"), [("localhost:7001", True), ("[::1]:7001", False)])
 def test_a_refusal_at_one_address_of_a_name_may_hide_a_tls_error(endpoint: str, has_hint: bool) -> None:
     text = "failed to connect to all addresses; last error: UNKNOWN: ipv6:%5B::1%5D:7001: Connection refused"
