@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
+from contextlib import suppress
 from datetime import UTC, datetime, timedelta
 
 from starlette.exceptions import HTTPException
@@ -195,13 +196,17 @@ async def unsuspend_user(request: PageRequest) -> Plan:
 @action("Erase", user_admin, inputs=_NOTE)
 async def erase_user(request: PageRequest) -> Plan:
     """Erases all data of a user."""
-    name = request.id("user")
-    devices = await request.client.sessions.list_devices(name)
-    queues = (await request.client.messages.queues(name)).queues
-    waiting = sum(queue.live + queue.scheduled for queue in queues)
+    name, device_count, waiting, revision = request.id("user"), 0, 0, 0
+    with suppress(NotFound):  # an ID that is no user can still own keys
+        devices = await request.client.sessions.list_devices(name)
+        device_count, revision = len(devices.devices), devices.device_set_revision
+        queues = (await request.client.messages.queues(name)).queues
+        waiting = sum(queue.live + queue.scheduled for queue in queues)
 
     async def apply() -> str:
         erased = await request.client.admin.erase_user(name, note=request.text("note"))
+        if not erased.erasure_id:
+            raise HTTPException(404, "there is no such user, and the ID owns no keys")
         return (
             f"{erased.removed_rows:,} rows were erased. The Tasks page shows when their removal from the "
             "nodes' files is due."
@@ -210,7 +215,7 @@ async def erase_user(request: PageRequest) -> Plan:
     return Plan(
         title=f"Erase {printable(name)}",
         effects=(
-            f"{len(devices.devices)} devices, {waiting:,} queued messages, and all contacts, blocks, "
+            f"{device_count} devices, {waiting:,} queued messages, and all contacts, blocks, "
             "group memberships, conversation history, media files and owned keys will be deleted "
             "permanently.",
             "That includes data which arrives before you confirm. Messages that this user sent to others are "
@@ -218,6 +223,6 @@ async def erase_user(request: PageRequest) -> Plan:
         ),
         apply=apply,
         back="/tasks",
-        state=devices.device_set_revision,
+        state=revision,
         phrase=printable(name),
     )

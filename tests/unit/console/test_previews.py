@@ -57,6 +57,28 @@ def test_a_second_click_does_not_hide_an_unknown_outcome(monkeypatch: pytest.Mon
     with_console(scenario)
 
 
+def test_an_id_that_owns_only_keys_can_be_erased() -> None:
+    async def scenario(client: Client, submit: Submit) -> None:
+        await client.kv.put(b"session", b"", owner="ann")
+        preview = Preview("cookie", "/do/erase_user?user=ann", {})
+        await submit(preview, {})
+        await submit(preview, {"confirmation": preview.confirmation, "typed": "ann"})
+        assert "were erased" in preview.done
+        assert (await client.kv.get(b"session", owner="ann")).kv is None
+
+    with_console(scenario)
+
+
+def test_the_erasure_of_an_unknown_id_is_no_success() -> None:
+    async def scenario(_client: Client, submit: Submit) -> None:
+        preview = Preview("cookie", "/do/erase_user?user=ann", {})
+        await submit(preview, {})
+        await submit(preview, {"confirmation": preview.confirmation, "typed": "ann"})
+        assert "no such user" in preview.problem
+
+    with_console(scenario)
+
+
 @pytest.mark.parametrize("action", ["delete_key", "put_key"])
 def test_previews_of_a_large_value_stay_within_the_bound(
     action: str, monkeypatch: pytest.MonkeyPatch
