@@ -3,6 +3,7 @@ from __future__ import annotations
 import asyncio
 import gc
 import inspect
+import logging
 import threading
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import contextmanager
@@ -212,7 +213,15 @@ def test_the_client_can_be_closed_between_two_items(
         items = iter(iterate(client))
         next(items)
         client.close()
-    assert [each.getMessage() for each in caplog.records if each.name == "asyncio"] == []
+    logged = [each for each in caplog.records if each.name == "asyncio" and not _is_spurious_wakeup(each)]
+    assert [each.getMessage() for each in logged] == []
+
+
+def _is_spurious_wakeup(record: logging.LogRecord) -> bool:
+    """gRPC wakes all loops of a process, here also the server's, with one byte. Older versions log that the
+    slower loop finds none: https://github.com/grpc/grpc/issues/25364."""
+    is_blocked = record.exc_info is not None and isinstance(record.exc_info[1], BlockingIOError)
+    return is_blocked and "PollerCompletionQueue" in record.getMessage()
 
 
 @pytest.fixture
