@@ -42,7 +42,8 @@ export class KvraftError extends Error {
     const outcome = maybeApplied ? "the write may have been applied or may still be" : "nothing was applied";
     const text = maybeApplied ? withoutOutcome(rawMessage) : rawMessage;
     // A node's message may already state the outcome.
-    super(`${text}${text.includes(outcome) ? "" : `; ${outcome}`} [${reason}]`, { cause });
+    const isStated = text.includes(maybeApplied ? "may have been applied" : outcome);
+    super(`${text}${isStated ? "" : `; ${outcome}`} [${reason}]`, { cause });
     this.reason = reason;
     this.rawMessage = rawMessage;
     this.code = code;

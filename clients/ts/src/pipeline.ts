@@ -60,6 +60,8 @@ export class Pipeline {
   #silentSince: number | undefined;
   /** Whether to fail over from the current node. */
   #mustFailOver = false;
+  /** Whether the stream takes no new batch, because it is about to move to the leader. */
+  #isDraining = false;
   #running: Promise<void> | undefined;
   readonly #changed = new Change();
   readonly #over = new AbortController();
@@ -176,7 +178,7 @@ export class Pipeline {
       if (isSilent && this.nodes.endpointNodes.length > 1) stop.abort();
     }, silenceMs / 4).unref();
     this.#resend = [...this.#inFlight];
-    this.#mustFailOver = false;
+    this.#mustFailOver = this.#isDraining = false;
     let hasServed = false;
     let hasArrived = true;
     let failure: KvraftError | undefined;
@@ -184,7 +186,10 @@ export class Pipeline {
       const service = createClient(PipelineService, at.transport);
       for await (const response of service.pipeline(this.#requests(signal), { signal })) {
         hasServed = this.#handleResponse(response, at) || hasServed;
-        if (this.#mustFailOver || this.nodes.hasBetter) break;
+        this.#isDraining ||= this.nodes.hasBetter;
+        // A sharded cluster would report the messages of a resent batch as duplicates.
+        const isWriting = this.#inFlight.some((each) => each.kind === "writes" && !each.isStalled);
+        if (this.#mustFailOver || (this.#isDraining && !isWriting)) break;
       }
     } catch (error) {
       if (!signal.aborted) failure = this.#failure = rpcError(error, at.address);
@@ -238,7 +243,7 @@ export class Pipeline {
       const batch = this.#resend.shift()!;
       if (this.#inFlight.includes(batch)) return batch;
     }
-    return this.#dequeue("reads") ?? this.#dequeue("writes");
+    return this.#isDraining ? undefined : (this.#dequeue("reads") ?? this.#dequeue("writes"));
   }
 
   /** Creates the next read or write batch from its queue, if one is due. */

@@ -19,6 +19,31 @@ import { PipelineResponseSchema, PipelineService } from "kvraft/v1/pipeline";
  * @param {(request: PipelineRequest) => MessageInitShape<typeof PipelineResponseSchema>} respond
  */
 export async function clientOf(test, respond) {
+  const address = await serve(test, (router) => {
+    router.service(PipelineService, {
+      async *pipeline(requests) {
+        for await (const request of requests) {
+          yield create(PipelineResponseSchema, {
+            tag: request.tag,
+            header: create(ResponseHeaderSchema),
+            ...respond(request),
+          });
+        }
+      },
+    });
+  });
+  const client = new Client({ endpoints: [address], timeoutMs: 2_000 });
+  test.after(() => client.close());
+  return client;
+}
+
+/**
+ * Starts a fake node that registers clients and has further routes. Returns its address.
+ *
+ * @param {TestContext} test
+ * @param {(router: import("@connectrpc/connect").ConnectRouter) => void} addRoutes
+ */
+export async function serve(test, addRoutes) {
   let clientId = 0n;
   const node = createServer(
     connectNodeAdapter({
@@ -27,26 +52,12 @@ export async function clientOf(test, respond) {
           registerClient: () => ({ clientId: ++clientId }),
           unregisterClient: () => ({}),
         });
-        router.service(PipelineService, {
-          async *pipeline(requests) {
-            for await (const request of requests) {
-              yield create(PipelineResponseSchema, {
-                tag: request.tag,
-                header: create(ResponseHeaderSchema),
-                ...respond(request),
-              });
-            }
-          },
-        });
+        addRoutes(router);
       },
     }),
   );
   await once(node.listen(0, "127.0.0.1"), "listening");
+  test.after(() => void node.close());
   const { port } = /** @type {import("node:net").AddressInfo} */ (node.address());
-  const client = new Client({ endpoints: [`127.0.0.1:${port}`], timeoutMs: 2_000 });
-  test.after(async () => {
-    await client.close();
-    node.close();
-  });
-  return client;
+  return `127.0.0.1:${port}`;
 }

@@ -1,7 +1,10 @@
 import assert from "node:assert/strict";
 import { EventEmitter, once } from "node:events";
 import { test } from "node:test";
-import { clientOf } from "./fake_node.js";
+import { Client, KvraftError } from "kvraft";
+import { ClusterService } from "kvraft/v1/cluster";
+import { PipelineService } from "kvraft/v1/pipeline";
+import { clientOf, serve } from "./fake_node.js";
 
 /** @import { PipelineRequest } from "kvraft/v1/pipeline" */
 
@@ -156,4 +159,51 @@ test("a canceled write may be applied if in flight, but not if unsent", async (t
     reason: "CANCELLED",
     maybeApplied: false,
   });
+});
+
+test("a stream moves to the leader only after its writes have finished", async (t) => {
+  const header = { memberId: 1n, leaderId: 2n, term: 1n };
+  /** @type {(string | false)[]} */
+  const atLeader = [];
+  const leader = await serve(t, (router) => {
+    router.service(ClusterService, { status: () => ({}) });
+    router.service(PipelineService, {
+      async *pipeline(requests) {
+        for await (const request of requests) {
+          atLeader.push(...writesOf(request).keys);
+          yield { tag: request.tag, header: { ...header, memberId: 2n }, results: [{}] };
+        }
+      },
+    });
+  });
+  const follower = await serve(t, (router) => {
+    router.service(ClusterService, { status: () => ({ header, members: [{ id: 2n, clientAddress: leader }] }) });
+    router.service(PipelineService, {
+      // Responds in pairs, so that the second write is in flight at the response to the first.
+      async *pipeline(requests) {
+        const tags = [];
+        for await (const { tag } of requests) {
+          if (tags.push(tag) === 1) events.emit("first");
+          else yield* tags.splice(0).map((tag) => ({ tag, header, results: [{}] }));
+        }
+      },
+    });
+  });
+  const events = new EventEmitter();
+  const client = new Client({ endpoints: [follower, leader] });
+  t.after(() => client.close());
+
+  let pairs = 0;
+  while (!atLeader.length) {
+    const first = client.kv.put(put(`first ${++pairs}`));
+    await Promise.race([first, once(events, "first")]);
+    await Promise.all([first, client.kv.put(put(`second ${pairs}`))]);
+  }
+  assert.deepEqual(atLeader, [`first ${pairs}`, `second ${pairs}`]);
+});
+
+test("an error states an unknown outcome once", () => {
+  const text = "the response was dropped; the write may have been applied";
+  // @ts-expect-error The constructor is internal.
+  assert.equal(new KvraftError("ANSWER_TOO_LARGE", text, { maybeApplied: true }).message, `${text} [ANSWER_TOO_LARGE]`);
 });

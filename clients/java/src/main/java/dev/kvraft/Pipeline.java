@@ -164,6 +164,9 @@ final class Pipeline {
                 return batch;
             }
         }
+        if (stream.isDraining) {
+            return null;
+        }
         List<Call> calls = dequeue(reads, false);
         if (calls.isEmpty() && !writes.isEmpty() && isRegistered()) {
             calls = dequeue(writes, true);
@@ -372,6 +375,8 @@ final class Pipeline {
     /** The pipeline stream to one node. */
     private final class Stream extends Link<PipelineRequest, PipelineResponse> {
         private boolean hasServed;
+        /** Whether it takes no new batch, because it is about to move to the leader. */
+        private boolean isDraining;
         /** Since when a response has been outstanding; 0 if none is. */
         private long silentSince;
 
@@ -406,7 +411,10 @@ final class Pipeline {
             }
             nodes.observe(response.getHeader(), at);
             silentSince = inFlight.isEmpty() ? 0 : System.nanoTime();
-            if (isUsable && !nodes.hasBetter(at)) {
+            isDraining |= nodes.hasBetter(at);
+            // A sharded cluster would report the messages of a resent batch as duplicates.
+            boolean isWriting = inFlight.values().stream().anyMatch(each -> each.isWrite() && !each.isStalled);
+            if (isUsable && (!isDraining || isWriting)) {
                 requestNext();
                 pump();
             } else {
