@@ -15,7 +15,7 @@ from typing import Any
 
 import pytest
 
-from kvraft.client import Client
+from kvraft.client import Client, NotFound
 from tests.cluster.support.fronts import bearer
 from tests.cluster.support.harness import Cluster, eventually
 from tests.compat.releases import unpack
@@ -205,6 +205,20 @@ def test_an_expired_login_keeps_the_outbox_for_the_next_one(play: Play) -> None:
         await expect(ann.page.get_by_label("Device", exact=True)).to_have_value("phone")
         await ann.page.keyboard.type(f"{scene.ann}\n")
         await bob.has_unread(scene.ann, 1)
+
+    play(story)
+
+
+def test_the_next_person_does_not_see_the_chats_of_an_expired_login(play: Play) -> None:
+    async def story(scene: Scene) -> None:
+        device = await scene.with_a_chat()
+        await device.page.context.clear_cookies()
+        await device.page.reload()
+        await device.is_logged_out()
+        assert "private" not in await device.page.content()
+        await device.log_in(scene.site.url, f"other-{scene.ann}")
+        await device.has_status("Connected")
+        await expect(device.titles).to_have_count(0)
 
     play(story)
 
@@ -524,6 +538,40 @@ def test_a_closed_channel_and_an_owners_departure_are_explained(play: Play) -> N
         await ann.press("Details")
         await ann.press("Leave channel")
         await expect(ann.page.locator("#confirm")).to_contain_text("this deletes the channel")
+
+    play(story)
+
+
+def test_only_the_owner_can_delete_a_channel(play: Play) -> None:
+    async def story(scene: Scene) -> None:
+        name = f"news of {scene.ann}"
+        ann, bob = await asyncio.gather(scene.site.open(scene.ann), scene.site.open(scene.bob))
+        await ann.submit_channel(name, "Create")
+        await expect(ann.subtitle).to_have_text("1 subscriber")
+        await bob.submit_channel(name, "Follow")
+        await expect(bob.subtitle).to_have_text("2 subscribers")
+        await bob.press("Details")
+        await expect(bob.page.locator("#delete-channel")).to_be_hidden()
+        await ann.press("Details")
+        await ann.press("Delete channel")
+        await ann.press("Delete for everyone")
+        await expect(ann.page.locator("#obstacle")).to_contain_text("no longer a member")
+        with pytest.raises(NotFound):
+            await scene.client.groups.get(name)
+
+    play(story)
+
+
+def test_a_former_group_without_a_known_title_does_not_show_its_id(play: Play) -> None:
+    async def story(scene: Scene) -> None:
+        group_id = f"group-of-{scene.ann}"
+        for user_id in (scene.ann, scene.bob):
+            await scene.client.sessions.register_device(user_id, "phone")
+        await scene.client.groups.create(group_id, scene.bob, member_ids=[scene.ann], title="Hike")
+        await scene.client.messages.send(scene.bob, group=group_id, text="hi", keep_history=True)
+        await scene.client.groups.remove(group_id, [scene.ann])
+        ann = await scene.site.open(scene.ann)
+        await expect(ann.titles).to_have_text(["Unknown group"])
 
     play(story)
 

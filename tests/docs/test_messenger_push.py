@@ -46,6 +46,20 @@ def run(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, messages: int) -> None:
         async def is_offline() -> bool:
             return (await client.push.tokens("bob")).tokens[0].state != "online"
 
+        async def an_expired_login_ends_the_notifications(bob: Device) -> None:
+            await bob.choose("Settings", "Notify me on this device")
+            await eventually(has_token, "the page sets its subscription")
+            await page.goto(f"{site.url}icon.svg")
+            await eventually(is_offline, "the page has disconnected")
+            cookies = await page.context.cookies()
+            await page.context.clear_cookies()
+            await service.deliver(page, await say("for Bob only", 900, to="bob"), unregisters=True)
+
+            await client.push.delete_token("bob", "browser")
+            await page.context.add_cookies(cookies)
+            await page.goto(address)
+            await bob.has_status("Connected")
+
         async def a_mute_and_a_logout_stop_pushes(bob: Device) -> None:
             """A push for another chat or device shows that the worker has passed each message."""
 
@@ -147,6 +161,7 @@ def run(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, messages: int) -> None:
         await checkbox.uncheck()
         await eventually(lambda: has_token(False), "the page deletes its subscription")
         await bob.close_dialog()
+        await an_expired_login_ends_the_notifications(bob)
         await a_mute_and_a_logout_stop_pushes(bob)
         assert site.browser.faults == []
 

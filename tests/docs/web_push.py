@@ -52,7 +52,7 @@ class PushService:
         await eventually(has_arrived, "the push service has a message")
         return matching()[0]
 
-    async def deliver(self, page: Any, message: dict) -> None:
+    async def deliver(self, page: Any, message: dict, *, unregisters: bool = False) -> None:
         """Passes a message to the service worker, and waits for its handler. `page` is any of its origin."""
         session, found, events = await self._profile.new_cdp_session(page), [], []
 
@@ -60,10 +60,13 @@ class PushService:
             return bool(found)
 
         async def is_handled() -> bool:
+            if unregisters:  # Chromium records no events without a registration
+                return await page.evaluate("navigator.serviceWorker.getRegistrations()") == []
             return "Push event completed" in events
 
         session.on(
-            "ServiceWorker.workerRegistrationUpdated", lambda event: found.extend(event["registrations"])
+            "ServiceWorker.workerRegistrationUpdated",
+            lambda event: found.extend(each for each in event["registrations"] if not each["isDeleted"]),
         )
         session.on(
             "BackgroundService.backgroundServiceEventReceived",

@@ -50,10 +50,9 @@ async function start(login) {
   const chat = await sdk.connect({ url, userId, deviceId, getToken: hasAuth ? refreshToken : undefined, encryption, replaceIdleDevice: false });
   const drafts = new Drafts(userId, deviceId);
   const endNotifications = setUpNotifications(chat, deviceId, pushKey);
-  const logOut = watchLogin(chat, login, expired, async () => {
+  const logOut = watchLogin(chat, login, expired, endNotifications, () => {
     drafts.clear();
     keys?.clear();
-    await endNotifications?.();
   });
   $("#log-out").onclick = () => logOut();
   // A removed device must not show its chats again.

@@ -5,7 +5,6 @@ import { gateway, planNotifications } from "./sdk.js";
 import { summaryText } from "./ui/text.js";
 
 const { user: userId, device } = Object.fromEntries(new URLSearchParams(location.search));
-const getToken = () => tokenOf({ user: userId, device });
 
 function bodyOf({ count, groupId, senderName, type, text }) {
   if (!count) return "No new messages";
@@ -14,10 +13,18 @@ function bodyOf({ count, groupId, senderName, type, text }) {
 }
 
 async function update(push, mustShow) {
+  let hasLoginEnded = false;
+  const getToken = () =>
+    tokenOf({ user: userId, device }).catch((error) => {
+      hasLoginEnded = error.reason === "LOGIN_ENDED";
+      throw error;
+    });
   const open = await registration.getNotifications();
   const shown = open.map(({ data }) => data);
   const { show, close } = await planNotifications(push, { url: gateway, getToken, userId, shown, mustShow });
-  for (const each of open) if (close.includes(each.tag)) each.close();
+  for (const each of open) if (hasLoginEnded || close.includes(each.tag)) each.close();
+  // The next person at this browser must not learn who writes to the user.
+  if (hasLoginEnded) return registration.unregister();
   for (const data of show) {
     const { tag, title, count, silent } = data;
     const heading = count > 1 ? `${title} (${count})` : title || "kvraft messenger";

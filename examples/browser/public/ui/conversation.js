@@ -5,7 +5,7 @@ import { save } from "./content.js";
 import { chooseAction, showDetails } from "./dialogs.js";
 import { $, avatar, fill, marker, observe, setText, toast } from "./dom.js";
 import { isOwnReaction, showWhoReacted } from "./reactions.js";
-import { durationText, presenceText, statusText, subscribersText, typingText } from "./text.js";
+import { durationText, presenceText, statusText, subscribersText, titleText, typingText } from "./text.js";
 import { Timeline } from "./timeline.js";
 
 const NAMES_MAX = 50; // more than the header has room for
@@ -56,7 +56,8 @@ export function showConversation(chat, conversation, drafts, signal) {
 }
 
 function renderHeader(state, subtitle, isOnline = false) {
-  const { title, groupId, mutedUntil, disappearAfter } = state;
+  const { groupId, mutedUntil, disappearAfter } = state;
+  const title = titleText(state);
   const look = { isGroup: Boolean(groupId), isOnline };
   fill($("#chat-avatar"), [title, look], () => [avatar(title, look)]);
   setText($("#chat-title"), title);

@@ -2,7 +2,7 @@
 
 import { $, ask, avatar, confirm, fill, h, iconButton, keyedList, observe, openDialog, setText, toast } from "./dom.js";
 import { isOwnReaction } from "./reactions.js";
-import { channelName, durationText, errorText, groupTitle, presenceText, summaryText, userName } from "./text.js";
+import { channelName, durationText, errorText, groupTitle, presenceText, summaryText, titleText, userName } from "./text.js";
 
 const EMOJI = ["👍", "❤️", "😂", "😮", "😢", "🙏"];
 const LIFETIMES_MS = [0, 30_000, 300_000, 3_600_000, 86_400_000, 604_800_000];
@@ -77,6 +77,10 @@ export function showDetails(chat, conversation, signal) {
     if (await confirm(state.channel ? "Leave this channel?" : "Leave this group?", leavingHint(state), "Leave"))
       await attempt(dialog, () => conversation.leave().then(() => dialog.close()));
   };
+  $("#delete-channel").onclick = async () => {
+    if (await confirm("Delete this channel?", "Its posts are removed for all subscribers.", "Delete for everyone"))
+      await attempt(dialog, () => conversation.deleteGroup().then(() => dialog.close()));
+  };
 
   const remove = async (userId) => {
     if (await confirm(`Remove ${userId}?`, "They get no further messages of this group.", "Remove member"))
@@ -85,11 +89,12 @@ export function showDetails(chat, conversation, signal) {
   const renderMembers = keyedList($("#members"), signal, (member, signal) => memberRow(chat, member, signal, remove));
   const render = () => {
     if (!dialog.open) return renderMembers([]); // each row watches a user's presence
-    const { title, role, channel, mutedUntil, disappearAfter = 0 } = conversation.state.get();
+    const { role, channel, mutedUntil, disappearAfter = 0 } = conversation.state.get();
     const isAdmin = role === "admin" || role === "owner";
-    setText($("#details h2"), title);
+    setText($("#details h2"), titleText(conversation.state.get()));
     $("#peer-details").hidden = !peerId;
     $("#add-members").hidden = !isAdmin;
+    $("#delete-channel").hidden = !channel || role !== "owner";
     $("#leave").hidden = !role;
     setText($("#leave"), channel ? "Leave channel" : "Leave group");
     $("#is-muted").disabled = Boolean(groupId) && !role;

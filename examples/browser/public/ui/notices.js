@@ -1,11 +1,11 @@
 // Tells the user what has not happened: messages that this device has missed, and changes that wait or have failed.
 
 import { $, fill, h, observe, toast } from "./dom.js";
-import { changeText, lossText } from "./text.js";
+import { changeText, lossText, titleText } from "./text.js";
 
 export function showNotices(chat) {
   const notice = ({ conversation }, text, dismiss) => {
-    const title = conversation ? chat.conversation(conversation).state.get().title : "Other chats";
+    const title = conversation ? titleText(chat.conversation(conversation).state.get()) : "Other chats";
     const button = dismiss && h("button.link", { onclick: () => dismiss().catch(toast) }, "Dismiss");
     return h("p", {}, h("bdi", {}, title), `: ${text} `, button);
   };

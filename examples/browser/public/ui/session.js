@@ -33,23 +33,29 @@ export function showLogin(message = "") {
 }
 
 // Returns `logOut`. It deletes the device's data, also by calling `cleanUp`, and ends the login.
-// If the login service ends the login instead, which resolves `expired`, the outbox waits for the next login.
-export function watchLogin(chat, login, expired, cleanUp) {
+// If the login service ends the login instead, which resolves `expired`, the data waits for the user's next login,
+// because unsent messages and encryption keys exist nowhere else.
+export function watchLogin(chat, login, expired, endNotifications, cleanUp) {
   let isEnding = false;
 
-  expired.then(() => {
-    if (isEnding) return;
+  function beginEnding() {
     isEnding = true;
-    chat.close().finally(() => leave("Your login has ended. Log in again."));
+    $("#app").hidden = true;
+    for (const dialog of document.querySelectorAll("dialog[open]")) dialog.close();
+  }
+
+  expired.then(async () => {
+    if (isEnding) return;
+    beginEnding();
+    await Promise.allSettled([chat.close(), endNotifications?.()]);
+    leave("Your login has ended. Log in again.");
   });
 
   async function logOut(message = "") {
     if (isEnding) return;
-    isEnding = true;
-    $("#app").hidden = true;
-    for (const dialog of document.querySelectorAll("dialog[open]")) dialog.close();
+    beginEnding();
     // The SDK may need one more token, so the login service is told last.
-    const steps = [() => beginLogout(login), () => chat.logout(), cleanUp];
+    const steps = [() => beginLogout(login), () => chat.logout(), cleanUp, () => endNotifications?.()];
     const results = await Promise.allSettled(steps.map(async (step) => step()));
     await completeLogouts();
     const failure = results.find(({ reason: error }) => error && error.reason !== "CLOSED")?.reason;

@@ -1,7 +1,7 @@
 // The conversation list, with unread counts and presence. Only the rows near the viewport are rendered.
 
 import { $, avatar, fill, h, keyedList, marker, observe, oncePerFrame, setText } from "./dom.js";
-import { clockTime, dayName, previewText, typingText } from "./text.js";
+import { clockTime, dayName, previewText, titleText, typingText } from "./text.js";
 
 const SPARE_ROWS = 10;
 
@@ -54,7 +54,8 @@ function row(chat, { state, today, isOpen }, signal, navigate) {
   const presence = state.peerId ? chat.presence(state.peerId) : undefined;
 
   function render() {
-    const { title, groupId, lastMessage, unreadCount, mutedUntil } = state;
+    const { groupId, lastMessage, unreadCount, mutedUntil } = state;
+    const title = titleText(state);
     const isOnline = Boolean(presence?.get().online);
     const typing = typingText(state);
     const preview = typing || previewText(state, chat.userId);

@@ -178,6 +178,9 @@ export function presenceText({ online, lastSeenDay }) {
   return `last seen ${new Date(lastSeenDay).toLocaleDateString([], { dateStyle: "medium", timeZone: "UTC" })}`;
 }
 
+// Without a title, the SDK supplies the ID. A new device cannot read that of a former group without membership events.
+export const titleText = ({ title, groupId, role, channel }) => (title === groupId && !role && !channel ? "Unknown group" : title);
+
 export const subscribersText = ({ subscriberCount: count }) => `${count.toLocaleString()} subscriber${count === 1 ? "" : "s"}`;
 
 export function typingText({ typing, groupId }) {
