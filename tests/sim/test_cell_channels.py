@@ -35,6 +35,7 @@ def test_posts_arrive_once_in_order_and_privately_under_faults(seed: int) -> Non
     assert result.events["post"]
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("mutant", CHANNEL_MUTANTS, ids=lambda each: each.name)
 def test_channel_mutant_is_caught(mutant: Mutant, monkeypatch: pytest.MonkeyPatch) -> None:
     def is_caught(seed: int) -> bool:
@@ -139,6 +140,7 @@ async def test_a_deleted_channel_leaves_every_cell(chat: Story) -> None:
     assert not channel_rows.is_channel(chat.state_of("team"), "team")
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("mutant", RESTORED_CHANNEL_MUTANTS, ids=lambda each: each.name)
 def test_restored_channel_mutant_is_caught(mutant: Mutant, monkeypatch: pytest.MonkeyPatch) -> None:
     def both_stories() -> None:

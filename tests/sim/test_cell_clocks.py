@@ -24,6 +24,7 @@ def test_a_logout_under_a_slightly_slow_clock_holds(begins: str) -> None:
     clocks.check(clocks.Jump(-240_000, begins, "live"))
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("mutant", CLOCK_MUTANTS, ids=lambda each: each.name)
 def test_clock_mutant_is_caught(monkeypatch: pytest.MonkeyPatch, mutant: Mutant) -> None:
     mutant.inject(monkeypatch)

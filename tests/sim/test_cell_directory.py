@@ -160,6 +160,7 @@ MUTANTS = {
 """Each with the position of the story that finds it."""
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("name", MUTANTS)
 def test_device_directory_mutant_is_caught(name: str, monkeypatch: pytest.MonkeyPatch) -> None:
     inject, position = MUTANTS[name]

@@ -251,6 +251,7 @@ async def test_a_stream_waits_for_a_cell_with_slow_disks(chat: Story) -> None:
     await drained(chat)
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("mutant", FRAME_MUTANTS, ids=lambda each: each.name)
 def test_cell_stream_mutant_is_caught(monkeypatch: pytest.MonkeyPatch, mutant: Mutant) -> None:
     mutant.inject(monkeypatch)

@@ -146,6 +146,7 @@ def test_deletions_reach_a_full_cell_within_a_budget(
     story(steps)()
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("mutant", FULL_CELL_MUTANTS, ids=lambda each: each.name)
 def test_a_mutant_of_full_cells_is_caught(monkeypatch: pytest.MonkeyPatch, mutant: Mutant) -> None:
     mutant.inject(monkeypatch)

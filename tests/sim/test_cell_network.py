@@ -222,6 +222,7 @@ def test_cells_make_progress_under_network_faults(story: str) -> None:
     play(globals()[story])
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("story", LINK_MUTANTS)
 def test_cell_network_mutant_is_caught(story: str, monkeypatch: pytest.MonkeyPatch) -> None:
     LINK_MUTANTS[story].inject(monkeypatch)

@@ -211,6 +211,7 @@ def test_the_library_reports_true_outcomes_under_a_lasting_fault(seed: int, faul
     assert all(result.events[f"library: applied {each}"] for each in ("yes", "no", "unknown"))
 
 
+@pytest.mark.sampled
 @pytest.mark.acceptance
 @pytest.mark.parametrize("mutant", OUTCOME_MUTANTS, ids=lambda each: each.name)
 def test_a_false_outcome_is_caught(mutant: Mutant, monkeypatch: pytest.MonkeyPatch) -> None:

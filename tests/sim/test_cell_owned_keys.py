@@ -41,6 +41,7 @@ def test_random_commands_match_the_model_under_faults(seed: int) -> None:
         assert result.events[event], event
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("mutant", OWNED_KEY_MUTANTS, ids=lambda each: each.name)
 def test_owned_key_mutant_is_caught(mutant: Mutant, monkeypatch: pytest.MonkeyPatch) -> None:
     def is_caught(seed: int) -> bool:

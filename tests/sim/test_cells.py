@@ -35,16 +35,6 @@ from tests.sim.cells.workload import TEAM, USERS
 SEEDS = (pytest.param(3, marks=pytest.mark.acceptance), 4)
 """Multiples of 3 erase stored answers during moves, and multiples of 4 fill the outbox."""
 MUTANT_SEEDS = range(1, 41)
-QUICK_MUTANTS = (
-    "ownership not checked at apply",
-    "adoption without a commit",
-    "request deduplication left out",
-    "a duplicate outbox entry is applied",
-    "a retry gets a new shard key",
-    "a sweep keeps its references",
-    "a move trusts its source's scan",
-)
-"""The others run nightly."""
 
 
 @pytest.mark.parametrize("seed", SEEDS)
@@ -198,14 +188,9 @@ async def until(condition: Callable[[], bool]) -> None:
     raise AssertionError("the condition was not met in 5 simulated seconds")
 
 
+@pytest.mark.sampled
 @pytest.mark.acceptance
-@pytest.mark.parametrize(
-    "mutant",
-    [
-        pytest.param(each, id=each.name, marks=() if each.name in QUICK_MUTANTS else pytest.mark.nightly)
-        for each in MUTANTS
-    ],
-)
+@pytest.mark.parametrize("mutant", MUTANTS, ids=lambda each: each.name)
 def test_multi_cell_mutant_is_caught(mutant: Mutant, monkeypatch: pytest.MonkeyPatch) -> None:
     mutant.inject(monkeypatch)
     # A Violation, an assertion of the machine, or a move's digests. In some runs the machine crashes first.

@@ -60,6 +60,7 @@ def test_chat_matches_the_model_with_more_seeds(seed: int) -> None:
     assert run(seed, 1_500)
 
 
+@pytest.mark.sampled
 @pytest.mark.acceptance
 @pytest.mark.parametrize("name", MUTANTS)
 def test_chat_mutant_is_caught(name: str, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -72,6 +73,7 @@ def test_no_lost_message_is_reported_as_acknowledged() -> None:
     assert {"blocked", "deleted", "expired", "purged", "queued"} <= set(found)
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("name", lookups.LOOKUP_MUTANTS)
 def test_a_missing_outcome_is_found(name: str, monkeypatch: pytest.MonkeyPatch) -> None:
     lookups.LOOKUP_MUTANTS[name](monkeypatch)

@@ -179,6 +179,7 @@ def test_views_follow_the_model_and_leave_no_rows(seed: int) -> None:
     assert [each for each in store.state.rows if each.startswith(prefixes)] == []
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize(
     ("module", "name", "result"),
     [
@@ -198,6 +199,7 @@ def test_history_view_mutant_is_caught(
         list(map(run, range(2)))
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("name", PACKING_MUTANTS)
 def test_history_packing_mutant_is_caught(name: str, monkeypatch: pytest.MonkeyPatch) -> None:
     PACKING_MUTANTS[name](monkeypatch)

@@ -14,7 +14,7 @@ from tests.sim.imports.story import story
 SEEDS = (3, 23, 83)
 """Multiples of 3 may evict."""
 RELEASE_SEEDS = MUTANT_SEEDS = range(1, 101)
-QUICK_MUTANTS = ("only the IDs are compared", "an update undoes a deletion", "a limit is not checked")
+QUICK_MUTANT = "only the IDs are compared"
 """The others run in the release gate."""
 
 
@@ -37,7 +37,7 @@ def test_an_import_without_problems_has_every_line_and_undoes_nothing(seed: int)
 @pytest.mark.parametrize(
     "mutant",
     [
-        pytest.param(each, id=each.name, marks=() if each.name in QUICK_MUTANTS else pytest.mark.release)
+        pytest.param(each, id=each.name, marks=() if each.name == QUICK_MUTANT else pytest.mark.release)
         for each in MUTANTS
     ],
 )

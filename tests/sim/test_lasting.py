@@ -27,6 +27,7 @@ def test_the_sound_nodes_serve_and_have_every_acknowledged_write(fault: str, see
     assert end_with(fault, seed) < (lasting.LIMIT_S if "mismatch" in fault else 5)
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize(
     ("fault", "name"), [(fault, name) for fault in lasting.FAULTS for name in BY_FAULT[fault]]
 )

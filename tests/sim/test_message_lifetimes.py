@@ -72,10 +72,8 @@ def test_nothing_outlives_its_message_for_more_seeds(seed: int, cells: int) -> N
     assert run(seed, cells, 240)["DeleteMessageRequest"]
 
 
-@pytest.mark.parametrize(
-    "name",
-    [pytest.param(name, marks=[pytest.mark.nightly] if at > 1 else []) for at, name in enumerate(MUTANTS)],
-)
+@pytest.mark.sampled
+@pytest.mark.parametrize("name", MUTANTS)
 def test_message_lifetime_mutant_is_caught(name: str, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(*MUTANTS[name])
     assert search(f"lifetimes: {name}", range(30), raising(Violation, lambda seed: run(seed, 1)))

@@ -34,13 +34,11 @@ QUICK = {
     "a touch keeps the old timer": "expiring keys",
     "a replaced expired key has no event": "watches",
 }
-LONG = ("group given to a leader twice", "of many keys of a lease some are left")
 
 
+@pytest.mark.sampled
 @pytest.mark.acceptance
-@pytest.mark.parametrize(
-    "name", [pytest.param(each, marks=pytest.mark.nightly) if each in LONG else each for each in QUICK]
-)
+@pytest.mark.parametrize("name", QUICK)
 def test_simulation_catches_each_mutant(name: str) -> None:
     mutant = next(mutant for mutant in MUTANTS if mutant.name == name)
     assert hunt(mutant, only_clients=False, seeds_max=70, checker=QUICK[name]) is not None

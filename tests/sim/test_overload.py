@@ -129,6 +129,7 @@ def test_the_alarm_names_the_overload_and_no_follower() -> None:
     assert not seen[-1]
 
 
+@pytest.mark.sampled
 @pytest.mark.acceptance
 @pytest.mark.parametrize(
     ("mutant", "scenario"),

@@ -31,6 +31,7 @@ def test_state_machine_follows_the_model_with_more_seeds(model: str) -> None:
     assert all(map(MODELS[model].run, range(SEEDS.stop, 100)))
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize(("model", "name"), [(key, name) for key in MODELS for name in MODELS[key].MUTANTS])
 def test_phone_model_catches_a_mutant(model: str, name: str, monkeypatch: pytest.MonkeyPatch) -> None:
     MODELS[model].MUTANTS[name](monkeypatch)

@@ -235,6 +235,7 @@ MUTANTS = {
 }
 
 
+@pytest.mark.sampled
 @pytest.mark.acceptance
 @pytest.mark.parametrize("name", MUTANTS)
 def test_a_mutant_of_health_or_leader_transfers_is_caught(name, monkeypatch) -> None:

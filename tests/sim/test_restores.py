@@ -72,6 +72,7 @@ def test_an_old_cursor_reads_every_later_message_once(seed: int) -> None:
     run(seed)
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("mutant", MUTANTS.values(), ids=MUTANTS)
 def test_restore_mutant_is_caught(mutant: tuple[Any, ...], monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(*mutant)

@@ -342,6 +342,7 @@ SCENARIOS = {
 }
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("name", MUTANTS)
 def test_a_mutant_of_the_handling_of_slow_disks_is_caught(name, monkeypatch) -> None:
     MUTANTS[name](monkeypatch)

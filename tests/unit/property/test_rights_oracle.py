@@ -75,6 +75,7 @@ def _batches_pass(patch: Patch) -> None:
     patch.setattr(kv_requests.policy, "admit", lambda *_: None)
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize(
     "apply",
     [
