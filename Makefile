@@ -176,10 +176,13 @@ fmt: install ## Format the code and apply lint fixes
 	$(BIN)/ruff check --fix --quiet .
 
 .PHONY: lint
-lint: install ## Check style, formatting, import layers, size limits and package overviews
+lint: install tidy ## Check style, formatting, import layers, size limits and package overviews
 	$(BIN)/ruff format --check .
 	$(BIN)/ruff check .
 	$(BIN)/lint-imports --no-cache
+
+.PHONY: tidy
+tidy: install
 	$(BIN)/python -m pytest -q tests/repository/test_tidy.py
 
 .PHONY: types

@@ -21,7 +21,7 @@ async def back_up(cells: Cells, release: Tree, saved: Path) -> None:
     await asyncio.to_thread(release.python, "-m", "kvctl", *flags, "backup", "create", saved)
 
 
-@pytest.mark.parametrize("lost", [0, 1])
+@pytest.mark.parametrize("lost", [0, pytest.param(1, marks=pytest.mark.release)])
 @pytest.mark.parametrize("old", [*stopped_since("0.3.0"), LAST])
 def test_a_cell_rejoins_from_a_backup_of_an_earlier_release(
     tmp_path: Path, releases: dict[str, Tree], old: str, lost: int

@@ -35,7 +35,9 @@ STANDARD = {
 }
 
 
-@pytest.mark.parametrize(("version", "expected"), [("0.3.0", LEGACY), ("0.4.0", STANDARD)])
+@pytest.mark.parametrize(
+    ("version", "expected"), [("0.3.0", LEGACY), pytest.param("0.4.0", STANDARD, marks=pytest.mark.release)]
+)
 def test_a_cluster_keeps_the_lifetimes_of_its_release(
     version: str, expected: dict, releases: dict[str, Tree], tmp_path: Path
 ) -> None:

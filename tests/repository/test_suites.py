@@ -179,7 +179,7 @@ def test_the_selection_omits_the_slowest_redundant_file_but_no_kind_of_test() ->
 def test_the_main_suite_is_collected_without_a_compiler() -> None:
     program = "import sys, pytest; sys.modules['kvraft.transport.nghttp2'] = None; sys.exit(pytest.main())"
     ran = subprocess.run(
-        [sys.executable, "-c", program, "--suite=main", "--collect-only", "-qq"],
+        [sys.executable, "-c", program, "--suite=main", "--collect-only", "--assert=plain", "-qq"],
         cwd=suites.TESTS.parent,
         env=os.environ | {"KVRAFT_PURE_PYTHON": "1", "KVRAFT_TEST_STRICT": ""},
         capture_output=True,

@@ -16,15 +16,14 @@ from tests.sim.differential.mutants import MUTANTS
 from tests.sim.differential.script import Script, named
 from tests.sim.differential.simulation import run
 
-SEEDS = (1, 8, 17, 20, 36, 45, 58)
-RELEASE_SEEDS = (46, 215, 7733017, 81204490, 320274346, 844434680)
+SEEDS = (1, 8)
+RELEASE_SEEDS = (17, 20, 36, 45, 46, 58, 215, 7733017, 81204490, 320274346, 844434680)
 
 
 @pytest.mark.parametrize(
     "seed",
     [
-        SEEDS[0],
-        *(pytest.param(each, marks=pytest.mark.acceptance) for each in SEEDS[1:]),
+        *SEEDS,
         *(pytest.param(each, marks=pytest.mark.release) for each in RELEASE_SEEDS),
         *(pytest.param(each, marks=pytest.mark.nightly) for each in range(1, 13) if each not in SEEDS),
     ],

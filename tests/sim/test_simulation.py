@@ -16,9 +16,9 @@ SEEDS = (7, 8, 9, 10, 12)
 """Two runs of keys, and one each of leases, messaging and expiring keys."""
 
 
-@pytest.mark.acceptance
+@pytest.mark.release(covered_by="test_the_checks_accept_a_clock_that_is_set_before_a_leaders_first_reading")
 def test_simulated_clusters_keep_their_invariants() -> None:
-    """The long form fails besides where something never went wrong."""
+    """The landing gate's `make sim` runs the same seeds, but does not check which events occur."""
     happened: Counter[str] = Counter()
     for seed in SEEDS:
         result = run(seed)

@@ -126,10 +126,12 @@ def suite_of(item: pytest.Item) -> str:
     return "acceptance" if is_marked or _starts_in_acceptance(item.path) else "main"
 
 
+@cache
 def _name(file: Path) -> str:
     return file.relative_to(TESTS).as_posix()
 
 
+@cache
 def _drill(file: Path) -> str | None:
     name = _name(file)
     return next((suite for directory, suite in DRILLS.items() if name.startswith(directory)), None)

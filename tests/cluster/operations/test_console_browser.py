@@ -50,6 +50,8 @@ PAGES = (
     "/do/delete_key?key=config/limits",
     "/nothing",
 )
+GATE_ACTIONS = ("put_key", "purge_queue", "revoke_device", "erase_user", "transfer_leadership")
+"""The landing gate repeats these in a browser. It runs the others once, as in test_console.py."""
 UNNAMED = """[...document.querySelectorAll("input:not([type=hidden]), select, textarea")]
     .filter((each) => !each.labels.length && !each.ariaLabel).length"""
 CONTRASTS = (Path(__file__).parents[1] / "programs" / "contrasts.js").read_text()
@@ -468,12 +470,16 @@ def open_preview(page: Any, case: Case, url: str) -> Any:
 
 
 @pytest.fixture(scope="module")
-def after_outage(site: Site, new_context: Callable[..., Any], login: Any) -> dict[str, tuple[str, list[str]]]:
-    """Confirms every action during one outage. Returns the text and the field values of each page after a
-    reload, once the cluster is back."""
+def after_outage(
+    request: pytest.FixtureRequest, site: Site, new_context: Callable[..., Any], login: Any
+) -> dict[str, tuple[str, list[str]]]:
+    """Confirms every selected action during one outage. Returns the text and the field values of each page
+    after a reload, once the cluster is back."""
+    selected = (each for each in request.session.items if request.fixturename in each.fixturenames)
+    cases = {(name := each.callspec.params["name"]): CASES[name] for each in selected}
     with new_context(storage_state=login) as context, site.cleanup:
         tabs = {
-            name: open_preview(context.new_page(), case, case.prepare(site)) for name, case in CASES.items()
+            name: open_preview(context.new_page(), case, case.prepare(site)) for name, case in cases.items()
         }
         before = site.console_writes()
         with site.without_quorum():
@@ -493,7 +499,9 @@ def after_outage(site: Site, new_context: Callable[..., Any], login: Any) -> dic
         }
 
 
-@pytest.mark.parametrize("name", CASES)
+@pytest.mark.parametrize(
+    "name", [pytest.param(each, marks=() if each in GATE_ACTIONS else pytest.mark.release) for each in CASES]
+)
 def test_an_action_is_applied_once(name: str, site: Site, after_outage: Any, tabs: list[Any]) -> None:
     case, (text, values) = CASES[name], after_outage[name]
     assert "lost its quorum" in text

@@ -16,7 +16,7 @@ from tests.compat.golden.episodes import Run, cursors, expiring_files
 from tests.compat.golden.messenger import HOLD_S, OF_NODES, Messenger, facts_of, kind_of, name_of, unpack
 from tests.compat.golden.recorded import assert_same
 from tests.compat.golden.test_releases import assert_consistent
-from tests.compat.releases import LAST, unless_first_or_last, unless_last
+from tests.compat.releases import LAST, unless_last
 from tests.compat.upgrading import finalize, finalize_unless_served, kvctl
 
 
@@ -91,13 +91,12 @@ async def assert_whole(m: Messenger, facts: dict[str, Any]) -> None:
 
 
 def marks_of(archive: Path, source: str) -> list[pytest.MarkDecorator]:
-    """The landing gate opens the sharded directories of the first and the last release. Of the last one,
-    it also opens the other directories, and restores and finalizes one recording of each layout."""
-    if (kind_of(archive), source) == ("sharded", "directories"):
-        return unless_first_or_last(archive.parent.name, OF_NODES[0].parent.name)
-    if source != "directories" and kind_of(archive) not in ("single", "sharded"):
-        return [pytest.mark.release]
-    return unless_last(archive.parent.name)
+    """The landing gate opens the sharded directories of the first release, and each recording of the last
+    one once. Of that sharded recording, it finalizes the directories and restores the backup."""
+    version, is_sharded = archive.parent.name, kind_of(archive) == "sharded"
+    if is_sharded and source == "directories":
+        return [] if version == OF_NODES[0].parent.name else [pytest.mark.release]
+    return unless_last(version) if is_sharded or source == "directories" else [pytest.mark.release]
 
 
 @pytest.mark.parametrize(

@@ -22,7 +22,7 @@ from tests.cluster.support.harness import Cluster, eventually
 from tests.compat.golden import record
 from tests.compat.golden.recorded import LEVELS, RELEASES, Recorded, assert_same
 from tests.compat.golden.story import GOLDEN
-from tests.compat.releases import unless_last
+from tests.compat.releases import unless_first_or_last, unless_last
 from tests.compat.upgrading import finalize, finalize_unless_served
 
 BACKUPS = sorted(GOLDEN.glob("clusters/*/*.backup"))
@@ -199,7 +199,15 @@ def test_time_and_erasure_act_on_migrated_data(tmp_path: Path) -> None:
     asyncio.run(scenario())
 
 
-@pytest.mark.parametrize("backup", BACKUPS, ids=lambda file: f"{file.parent.name}-{file.stem}")
+def marks_of(backup: Path) -> list[pytest.MarkDecorator]:
+    """The landing gate restores the plain backup of every release, and the first and last encrypted one."""
+    return [] if backup.stem == "plain" else unless_first_or_last(backup.parent.name, BACKUPS[0].parent.name)
+
+
+@pytest.mark.parametrize(
+    "backup",
+    [pytest.param(each, id=f"{each.parent.name}-{each.stem}", marks=marks_of(each)) for each in BACKUPS],
+)
 def test_backup_of_a_release_is_restored(backup: Path, tmp_path: Path) -> None:
     """A restore revokes leases, sessions and tokens, and renumbers revisions and queues, by design."""
     kept = {

@@ -79,7 +79,9 @@ def test_the_modules_that_nodes_run_replay_alike_as_leader_and_as_follower() -> 
     assert (done.returncode, done.stdout.split()) == (0, list(map(name_of, ARCHIVES))), done.stderr
 
 
-@pytest.mark.parametrize("archive", SHARDED, ids=name_of)
+@pytest.mark.parametrize(
+    "archive", [pytest.param(each, marks=marks_of(each)) for each in SHARDED], ids=name_of
+)
 def test_every_kind_of_effect_was_delivered_and_is_waiting(archive: Path) -> None:
     """The cells were held from before the kill until `released_ms`."""
     released_ms = (facts_of(archive)["time"] + HOLD_S) * 1_000

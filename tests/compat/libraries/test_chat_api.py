@@ -133,6 +133,7 @@ def test_a_program_compiles_with_the_last_release_and_with_this_version(
     run(modules / ".bin/tsc", cwd=tmp_path)
 
 
+@pytest.mark.release(covered_by="test_the_api_of_the_last_release_is_kept")
 def test_breaking_chat_api_changes_are_detected(declared: Declared, tmp_path: Path) -> None:
     _prepare(declared(CURRENT), declared(CURRENT), tmp_path)
     new = tmp_path / "new"

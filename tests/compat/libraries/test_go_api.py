@@ -45,6 +45,7 @@ def test_the_api_of_the_last_release_is_kept(apidiff: Path, released: Path) -> N
     assert _breaks(apidiff, released) == []
 
 
+@pytest.mark.release(covered_by="test_the_api_of_the_last_release_is_kept")
 def test_breaking_go_api_changes_are_detected(apidiff: Path, released: Path, tmp_path: Path) -> None:
     original = require("go") / "kvraft" / "errors.go"
     broken = Path(shutil.copy(original, tmp_path))

@@ -69,6 +69,7 @@ def test_the_api_of_the_last_release_is_kept(java: Toolchain, current: Path, tmp
     assert problems("java", java.breaks(released, current)) == []
 
 
+@pytest.mark.release(covered_by="test_the_api_of_the_last_release_is_kept")
 def test_breaking_java_api_changes_are_detected(java: Toolchain, current: Path, tmp_path: Path) -> None:
     sources = shutil.copytree(require("java") / "src", tmp_path / "src")
     lock = sources / "main/java/dev/kvraft/Lock.java"

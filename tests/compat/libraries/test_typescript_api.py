@@ -134,6 +134,7 @@ def test_the_api_of_the_last_release_is_kept(package: Path, tmp_path: Path) -> N
     assert unlisted_failures(tmp_path) == []
 
 
+@pytest.mark.release(covered_by="test_the_api_of_the_last_release_is_kept")
 def test_breaking_typescript_api_changes_are_detected(package: Path, tmp_path: Path) -> None:
     _prepare(package, tmp_path)
     new = tmp_path / "new"
@@ -153,6 +154,7 @@ def test_breaking_typescript_api_changes_are_detected(package: Path, tmp_path: P
     }
 
 
+@pytest.mark.release(covered_by="test_the_api_of_the_last_release_is_kept")
 def test_a_changed_function_and_changes_in_the_opposite_direction_are_detected(
     package: Path, tmp_path: Path
 ) -> None:
