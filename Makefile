@@ -197,9 +197,10 @@ IN_PROCESS := -m pytest --numprocesses=$$((3 * $(CORES) / 2)) --dist=loadscope -
 UNMARKED := $(IN_PROCESS) -m 'not (nightly or release or acceptance or needs)'
 REAL_PROCESSES := -m pytest --numprocesses=$$((2 * $(CORES))) --dist=loadscope --no-loadscope-reorder
 
+# pytest would load kvraft's plugin, and therefore compile all of kvraft a second time, to rewrite its assertions.
 .PHONY: test
 test: install-test ## Run the main suite, on interpreted modules unless you have compiled them; needs only Python and make
-	$(BIN)/python $(IN_PROCESS) --suite=main
+	$(BIN)/python $(IN_PROCESS) --suite=main --disable-plugin-autoload -p xdist -p hypothesispytest
 
 .PHONY: test-acceptance
 test-acceptance: install tools ## Run the other short tests, on compiled nodes; some need programs such as git, Go or Chromium

@@ -42,7 +42,12 @@ class Language:
     @property
     def parameter(self) -> object:
         """This language as a test's parameter, with the mark of its toolchain."""
-        return pytest.param(self, id=self.name, marks=[pytest.mark.needs(self.needs)] if self.needs else [])
+        return self.parameter_with()
+
+    def parameter_with(self, *marks: pytest.MarkDecorator) -> object:
+        """The same with further marks."""
+        needs = [pytest.mark.needs(self.needs)] if self.needs else []
+        return pytest.param(self, id=self.name, marks=[*needs, *marks])
 
     def make(self) -> None:
         """Builds the driver, once for all workers of a test run. Raises CalledProcessError."""
@@ -95,3 +100,10 @@ LANGUAGES = {
         ),
     )
 }
+
+QUICK_IN_THE_GATE = [
+    each.parameter if each.name in ("python", "go") else each.parameter_with(pytest.mark.release)
+    for each in LANGUAGES.values()
+]
+"""The parameters of a test that leaves Java and TypeScript, which take the most CPU time, to the release
+gate. `make clients` runs them too."""

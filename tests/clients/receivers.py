@@ -14,7 +14,6 @@ from tests.clients.scripts import refused
 from tests.clients.secured import PATIENCE_S, admin, connect
 from tests.cluster.support.harness import Cluster, restore
 
-ROUTES = ("nodes", "follower", "gateway")
 TOKEN_LIFETIME_S = 5
 
 

@@ -12,12 +12,14 @@ import pytest
 from kvraft.testing import LocalCluster
 from tests.clients import conversation, counters, earlier_attempts, receivers, scripts, stream_ends
 from tests.clients.driver import Driver
-from tests.clients.languages import LANGUAGES, Language
+from tests.clients.languages import LANGUAGES, QUICK_IN_THE_GATE, Language
 from tests.clients.secured import secured_cluster
 
 PATIENCE_S = 150.0
 """Nodes that were killed take a while to start where the machine is busy."""
 FAULTS = (signal.SIGKILL, signal.SIGKILL, signal.SIGKILL, signal.SIGSTOP)
+
+quick_in_the_gate = pytest.mark.parametrize("language", QUICK_IN_THE_GATE, indirect=True)
 
 
 @pytest.fixture(scope="module", params=[each.parameter for each in LANGUAGES.values()])
@@ -55,18 +57,22 @@ def test_library_increments_exactly_once(language: Language, cluster: LocalClust
     play(language, counters.counts_over_a_lossy_link, cluster)
 
 
+@quick_in_the_gate
 def test_library_touches_a_key(language: Language, cluster: LocalCluster) -> None:
     play(language, counters.touches, cluster)
 
 
+@quick_in_the_gate
 def test_library_batches_increments_and_touches_for_the_leader(language: Language) -> None:
     play(language, counters.batches_for_the_leader)
 
 
+@quick_in_the_gate
 def test_library_handles_a_device_takeover(language: Language, cluster: LocalCluster) -> None:
     play(language, scripts.is_taken_over, cluster)
 
 
+@quick_in_the_gate
 def test_a_worker_gets_past_a_poison_message(language: Language, cluster: LocalCluster) -> None:
     play(language, scripts.gets_past_a_poison_message, cluster)
 
@@ -79,6 +85,7 @@ def test_write_reported_as_not_applied_is_not_applied(language: Language, cluste
     play(language, scripts.keeps_its_word, cluster)
 
 
+@quick_in_the_gate
 def test_library_is_limited_to_its_permissions(language: Language, cluster: LocalCluster) -> None:
     play(language, scripts.has_its_rights_and_no_more, cluster)
 
@@ -87,11 +94,12 @@ def test_a_library_has_the_features_of_a_messenger(language: Language, cluster: 
     play(language, conversation.converses, cluster)
 
 
-@pytest.mark.parametrize("route", receivers.ROUTES)
+@pytest.mark.parametrize("route", [pytest.param("nodes", marks=pytest.mark.release), "follower", "gateway"])
 def test_an_end_user_follows_the_leader(language: Language, cluster: LocalCluster, route: str) -> None:
     play(language, receivers.follows_the_leader, cluster, route)
 
 
+@quick_in_the_gate
 def test_a_receiver_outlives_its_token(language: Language, cluster: LocalCluster, tmp_path: Path) -> None:
     play(language, receivers.outlives_its_token, cluster, tmp_path)
 

@@ -10,7 +10,7 @@ import pytest
 
 from kvraft.v1 import client_pb2, client_pb2_grpc, pipeline_pb2, pipeline_pb2_grpc
 from tests.clients.driver import Driver
-from tests.clients.languages import LANGUAGES, Language
+from tests.clients.languages import LANGUAGES, QUICK_IN_THE_GATE, Language
 
 EXECUTED_MAX, BATCH_S = 5, 0.05
 TIMEOUT_S = 1.5
@@ -93,7 +93,7 @@ def test_the_work_of_the_cluster_goes_to_calls_that_still_wait(language: Languag
     assert 0 < min(node.timeouts_ms) <= max(node.timeouts_ms[1:]) <= 1000 * TIMEOUT_S
 
 
-@pytest.mark.parametrize("language", [each.parameter for each in LANGUAGES.values()])
+@pytest.mark.parametrize("language", QUICK_IN_THE_GATE)
 def test_batches_that_time_out_become_smaller_and_get_more_time(language: Language) -> None:
     language.make()
     succeeded = asyncio.run(flood(language, BusyNode(), ports=2, rounds=240))

@@ -10,12 +10,12 @@ from collections.abc import Awaitable, Callable, Iterator
 import pytest
 
 from tests.clients.driver import Driver
-from tests.clients.languages import LANGUAGES, Language
+from tests.clients.languages import QUICK_IN_THE_GATE, Language
 from tests.clients.secured import connect
 from tests.cluster.support.harness import PATIENCE_S, Cluster, eventually
 from tests.cluster.support.partitions import CALLER, FAULTS, Partitions
 
-pytestmark = pytest.mark.parametrize("language", [each.parameter for each in LANGUAGES.values()])
+pytestmark = pytest.mark.parametrize("language", QUICK_IN_THE_GATE)
 LARGE = "x" * 50_000
 _NUMBERS = itertools.count()
 

@@ -55,6 +55,7 @@ def test_a_cell_rejoins_from_a_backup_of_an_earlier_release(
     asyncio.run(story())
 
 
+@pytest.mark.release(covered_by="compat/test_policy.py::test_a_cluster_keeps_the_lifetimes_of_its_release")
 def test_cells_that_all_rejoin_from_a_backup_of_0_3_0_keep_its_policy(
     tmp_path: Path, releases: dict[str, Tree]
 ) -> None:

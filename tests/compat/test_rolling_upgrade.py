@@ -151,7 +151,7 @@ async def assert_closed_without_auth(cell: Cluster) -> None:
     ("is_secured", "count"),
     [
         pytest.param(True, 2, id="secured, two cells"),
-        pytest.param(False, 1, id="open, one cell"),
+        pytest.param(False, 1, id="open, one cell", marks=pytest.mark.release),
         pytest.param(True, 1, id="secured, one cell", marks=pytest.mark.release),
         pytest.param(False, 2, id="open, two cells", marks=pytest.mark.release),
     ],

@@ -154,6 +154,7 @@ def test_a_logout_holds_against_back_a_reload_and_other_tabs(play: Play) -> None
     play(story)
 
 
+@pytest.mark.release(covered_by="test_a_logout_holds_against_back_a_reload_and_other_tabs")
 def test_a_logout_without_a_network_holds_and_completes_later(play: Play) -> None:
     async def story(scene: Scene) -> None:
         ann = await scene.with_a_chat(url=scene.site.url_behind_network)
@@ -226,7 +227,9 @@ def test_another_origin_cannot_use_the_login_service(play: Play, host: str) -> N
     play(story)
 
 
-@pytest.mark.parametrize("is_open", [True, False], ids=["open", "closed"])
+@pytest.mark.parametrize(
+    "is_open", [True, pytest.param(False, marks=pytest.mark.release)], ids=["open", "closed"]
+)
 def test_a_removed_device_stays_removed(play: Play, is_open: bool) -> None:
     async def story(scene: Scene) -> None:
         await scene.client.sessions.register_device(scene.ann, "laptop")
@@ -248,6 +251,7 @@ def test_a_removed_device_stays_removed(play: Play, is_open: bool) -> None:
     play(story)
 
 
+@pytest.mark.release(covered_by="test_a_removed_device_stays_removed")
 def test_a_user_lists_and_removes_devices_also_from_a_seventh(play: Play) -> None:
     async def story(scene: Scene) -> None:
         phone = await scene.site.open(scene.ann, device="phone")
@@ -308,6 +312,7 @@ def test_a_message_that_a_block_has_dropped_stays_sent(play: Play) -> None:
     play(story)
 
 
+@pytest.mark.release(covered_by="test_a_message_that_a_block_has_dropped_stays_sent")
 def test_another_device_follows_a_block_and_its_end(play: Play) -> None:
     async def story(scene: Scene) -> None:
         ann, phone = await scene.with_a_chat(), await scene.site.open(scene.ann, device="phone")
@@ -356,6 +361,7 @@ def test_changes_made_offline_survive_a_reload_and_are_sent(play: Play) -> None:
     play(story)
 
 
+@pytest.mark.release(covered_by="test_changes_made_offline_survive_a_reload_and_are_sent")
 def test_a_change_that_an_overloaded_cluster_delays_shows_as_not_sent(play: Play) -> None:
     async def story(scene: Scene) -> None:
         gateway = ScriptedGateway(conversations=1)
@@ -372,6 +378,7 @@ def test_a_change_that_an_overloaded_cluster_delays_shows_as_not_sent(play: Play
     play(story)
 
 
+@pytest.mark.release(covered_by="test_changes_made_offline_survive_a_reload_and_are_sent")
 def test_an_offline_edit_that_is_refused_keeps_its_text(play: Play) -> None:
     async def story(scene: Scene) -> None:
         ann = await scene.with_a_chat(url=scene.site.url_behind_network)
@@ -429,6 +436,7 @@ def test_a_long_text_arrives_whole_or_stays_in_the_field(play: Play) -> None:
     play(story)
 
 
+@pytest.mark.release(covered_by="test_a_channel_is_created_followed_and_left")
 def test_a_group_has_a_name_also_after_leaving_it(play: Play) -> None:
     async def story(scene: Scene) -> None:
         await scene.client.sessions.register_device(scene.bob, "phone")
@@ -512,6 +520,7 @@ def test_a_channel_is_created_followed_and_left(play: Play) -> None:
     play(story)
 
 
+@pytest.mark.release(covered_by="test_a_channel_is_created_followed_and_left")
 def test_a_closed_channel_and_an_owners_departure_are_explained(play: Play) -> None:
     async def story(scene: Scene) -> None:
         name = f"news of {scene.ann}"
@@ -554,6 +563,7 @@ def test_the_sdk_of_0_9_shows_a_channel_without_an_error(play: Play, tmp_path: P
     play(story)
 
 
+@pytest.mark.release(covered_by="test_a_file_that_the_browser_cannot_show_is_a_download")
 def test_a_photo_opens_and_can_be_saved(play: Play) -> None:
     async def story(scene: Scene) -> None:
         ann, bob = await scene.pair()

@@ -13,7 +13,9 @@ from kvraft import compiled
 from tests.sim import digests
 
 
-@pytest.mark.acceptance
+@pytest.mark.release(
+    covered_by="unit/machine/test_compiled.py::test_compiled_and_interpreted_digests_are_identical"
+)
 def test_the_other_build_has_the_same_digests() -> None:
     """The other process also has another hash seed."""
     environment = os.environ | {"KVRAFT_PURE_PYTHON": str(int(compiled.in_use())), "PYTHONHASHSEED": "1"}

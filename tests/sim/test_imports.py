@@ -11,7 +11,7 @@ from tests.sim.history import Violation
 from tests.sim.imports.mutants import MUTANTS
 from tests.sim.imports.story import story
 
-SEEDS = (3, 23, 83)
+SEEDS = (3, 23)
 """Multiples of 3 may evict."""
 RELEASE_SEEDS = MUTANT_SEEDS = range(1, 101)
 QUICK_MUTANT = "only the IDs are compared"

@@ -85,7 +85,7 @@ def test_a_broken_mutant_does_not_hide_the_next(
     assert capsys.readouterr().out.count("BROKEN") == 2
 
 
-@pytest.mark.acceptance
+@pytest.mark.release(covered_by="test_simulation_catches_each_mutant")
 def test_failing_run_is_shrunk(monkeypatch: pytest.MonkeyPatch) -> None:
     next(each for each in MUTANTS if each.name == "read served before its index is applied").apply(
         monkeypatch

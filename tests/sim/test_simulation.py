@@ -16,7 +16,9 @@ SEEDS = (7, 8, 9, 10, 12)
 """Two runs of keys, and one each of leases, messaging and expiring keys."""
 
 
-@pytest.mark.release(covered_by="test_the_checks_accept_a_clock_that_is_set_before_a_leaders_first_reading")
+@pytest.mark.release(
+    covered_by="test_the_checks_accept_messages_that_are_not_due_after_the_clocks_are_set_back"
+)
 def test_simulated_clusters_keep_their_invariants() -> None:
     """The landing gate's `make sim` runs the same seeds, but does not check which events occur."""
     happened: Counter[str] = Counter()
@@ -40,7 +42,9 @@ def test_simulated_clusters_keep_their_invariants() -> None:
     } <= happened.keys()
 
 
-@pytest.mark.acceptance
+@pytest.mark.release(
+    covered_by="test_the_checks_accept_messages_that_are_not_due_after_the_clocks_are_set_back"
+)
 def test_the_checks_accept_a_clock_that_is_set_before_a_leaders_first_reading() -> None:
     """If a change moves the run away from its event, choose another seed that reports it."""
     result = run(68)

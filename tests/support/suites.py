@@ -109,6 +109,7 @@ LONGEST = (
     "sim/test_builds.py",
     "sim/test_differential.py",
     "sim/test_mutants.py",
+    "unit/rpc/worst_cases/test_worst_cases.py",
 )
 """These start first, so that no worker is left alone with one of them at the end."""
 

@@ -157,6 +157,7 @@ async def play(directory: Path, mocks: Mocks, lines: list[dict], devices: int) -
         await eventually(has_push, "the worker pushes a live message")
 
 
+@pytest.mark.release(covered_by="docs/test_importing.py::test_the_example_messenger_shows_a_converted_table")
 def test_new_devices_show_an_interrupted_import(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     asyncio.run(
         play(tmp_path, Mocks(tmp_path, monkeypatch), with_groups(list(generated(2_000)), 3), devices=2)

@@ -31,7 +31,11 @@ async def pause_restore_test(cluster: Cluster) -> int:
             await asyncio.sleep(0.01)
 
 
-@pytest.mark.parametrize("how", [signal.SIGTERM, signal.SIGKILL], ids=lambda each: each.name)
+@pytest.mark.parametrize(
+    "how",
+    [pytest.param(signal.SIGTERM, marks=pytest.mark.release), signal.SIGKILL],
+    ids=lambda each: each.name,
+)
 def test_erasure_is_incomplete_while_a_restore_test_holds_a_copy(tmp_path: Path, how: signal.Signals) -> None:
     async def story() -> None:
         cluster = Cluster(

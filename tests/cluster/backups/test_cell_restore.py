@@ -163,7 +163,11 @@ def test_mistakes_change_nothing_and_the_replaced_nodes_are_fenced(tmp_path: Pat
     asyncio.run(story())
 
 
-@pytest.mark.parametrize("lost", [1, 2], ids=["an old cell", "a cell added after the backup"])
+@pytest.mark.parametrize(
+    "lost",
+    [pytest.param(1, marks=pytest.mark.release), 2],
+    ids=["an old cell", "a cell added after the backup"],
+)
 def test_shards_that_moved_after_the_backup_have_one_owner_and_their_data(tmp_path: Path, lost: int) -> None:
     saved, erasures = tmp_path / "monday", tmp_path / "erasures.jsonl"
 

@@ -71,6 +71,9 @@ def firing(port: int) -> dict[str, str]:
     }
 
 
+@pytest.mark.release(
+    covered_by="unit/server/ops/test_metrics.py::test_alert_rules_fire_when_due_and_not_before"
+)
 def test_real_faults_fire_their_prometheus_alerts(tmp_path: Path) -> None:
     authorities = Authorities.create(tmp_path / "certs", "test")
     ops = {node_id: f"127.0.0.1:{port}" for node_id, port in enumerate(free_ports(3), 1)}

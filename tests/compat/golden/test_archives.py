@@ -63,10 +63,11 @@ def without(auth: dict[str, Any], tag: str) -> dict[str, Any]:
 
 
 def marks_of(archive: Path, name: str) -> list[pytest.MarkDecorator]:
-    """The landing gate has a short restore of every release, and all but the slowest of the last one."""
+    """The landing gate has a short restore of every release, and the latest time of each archive of the last
+    one. It also restores that release's plain archive to an earlier time."""
     if (kind_of(archive), name) == ("plain", "latest"):
         return []
-    if (kind_of(archive), name) == ("sharded", "earlier"):
+    if kind_of(archive) != "plain" and name != "latest":
         return [pytest.mark.release]
     return unless_last(archive.parent.name)
 

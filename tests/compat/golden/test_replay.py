@@ -67,7 +67,7 @@ def assert_a_follower_has_the_same_rows(archive: Path) -> None:
 
 
 def test_a_follower_that_pauses_has_the_rows_of_the_last_release() -> None:
-    (archive,) = (each for each in SHARDED if each.parent.name == LAST)
+    (archive,) = (each for each in ARCHIVES if name_of(each) == f"{LAST}-simulated")
     assert_a_follower_has_the_same_rows(archive)
 
 

@@ -21,7 +21,7 @@ from tests.support import suites
 from tests.support.selection import recorder
 
 ROOT = suites.TESTS.parent
-TIME_SHARE = 0.5
+TIME_SHARE = 0.35
 COVERAGE_MIN = 0.95
 CHEAP_S = 2.0
 """A file that takes less CPU time stays, whatever it covers."""

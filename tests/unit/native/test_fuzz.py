@@ -22,7 +22,9 @@ def build(source: Path, name: str, directory: Path) -> None:
 
 
 @pytest.mark.needs("cc")
-@pytest.mark.release(covered_by="sim/test_builds.py::test_the_other_build_has_the_same_digests")
+@pytest.mark.release(
+    covered_by="unit/machine/test_compiled.py::test_compiled_and_interpreted_digests_are_identical"
+)
 def test_the_native_modules_match_their_python_forms_without_memory_errors(tmp_path: Path) -> None:
     for source in NATIVE:
         build(source, ".".join(source.relative_to(ROOT).with_suffix("").parts), tmp_path)

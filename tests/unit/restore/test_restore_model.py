@@ -304,7 +304,7 @@ def run(root: Path, monkeypatch: pytest.MonkeyPatch, seed: int) -> Counter[str]:
 
 
 @pytest.mark.parametrize(
-    "seed", [*range(4), *(pytest.param(n, marks=pytest.mark.nightly) for n in range(4, 100))]
+    "seed", [*range(2), *(pytest.param(n, marks=pytest.mark.nightly) for n in range(2, 100))]
 )
 def test_a_restore_equals_the_model_or_is_refused(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, seed: int

@@ -18,6 +18,11 @@ from tests.unit.rpc.worst_cases.meter import Counted, Meter
 from tests.unit.rpc.worst_cases.runs import Result
 
 STATES = catalog.states()
+SLOW_STATES = {
+    *("dead-letters", "due-messages", "expiring-leases", "full-account", "large-history", "large-queues"),
+    *("long-history", "many-keys", "many-reactions"),
+}
+"""Only the release gate runs their cases."""
 GROWTH_MAX = 1.2
 """Ten times the state may cost 12 times the work."""
 
@@ -53,7 +58,6 @@ REFUSED = {"full-auth/GetAuth"}
 """The cases whose response exceeds the size of a message."""
 
 pytestmark = pytest.mark.acceptance
-each_state = pytest.mark.parametrize("state", STATES, ids=lambda state: state.name)
 
 
 def excesses(results: list[Result], factors: dict[str, float]) -> dict[str, list[str]]:
@@ -74,7 +78,11 @@ def test_the_exempt_cases_exist() -> None:
     } == set()
 
 
-@each_state
+@pytest.mark.parametrize(
+    "state",
+    [pytest.param(each, marks=pytest.mark.release if each.name in SLOW_STATES else ()) for each in STATES],
+    ids=lambda state: state.name,
+)
 def test_work_is_bounded_and_grows_linearly(state: State, tmp_path: Path) -> None:
     results = list(runs.run(state, state.gate_scale, tmp_path))
     assert excesses(results, OVER_BOUNDS) == {}
