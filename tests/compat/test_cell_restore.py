@@ -21,7 +21,7 @@ async def back_up(cells: Cells, release: Tree, saved: Path) -> None:
     await asyncio.to_thread(release.python, "-m", "kvctl", *flags, "backup", "create", saved)
 
 
-@pytest.mark.parametrize("lost", [0, 1])
+@pytest.mark.parametrize("lost", [0, pytest.param(1, marks=pytest.mark.release)])
 @pytest.mark.parametrize("old", [*stopped_since("0.3.0"), LAST])
 def test_a_cell_rejoins_from_a_backup_of_an_earlier_release(
     tmp_path: Path, releases: dict[str, Tree], old: str, lost: int
@@ -55,6 +55,7 @@ def test_a_cell_rejoins_from_a_backup_of_an_earlier_release(
     asyncio.run(story())
 
 
+@pytest.mark.release(covered_by="compat/test_policy.py::test_a_cluster_keeps_the_lifetimes_of_its_release")
 def test_cells_that_all_rejoin_from_a_backup_of_0_3_0_keep_its_policy(
     tmp_path: Path, releases: dict[str, Tree]
 ) -> None:

@@ -109,6 +109,7 @@ LONGEST = (
     "sim/test_builds.py",
     "sim/test_differential.py",
     "sim/test_mutants.py",
+    "unit/rpc/worst_cases/test_worst_cases.py",
 )
 """These start first, so that no worker is left alone with one of them at the end."""
 
@@ -126,10 +127,12 @@ def suite_of(item: pytest.Item) -> str:
     return "acceptance" if is_marked or _starts_in_acceptance(item.path) else "main"
 
 
+@cache
 def _name(file: Path) -> str:
     return file.relative_to(TESTS).as_posix()
 
 
+@cache
 def _drill(file: Path) -> str | None:
     name = _name(file)
     return next((suite for directory, suite in DRILLS.items() if name.startswith(directory)), None)

@@ -67,7 +67,7 @@ def assert_a_follower_has_the_same_rows(archive: Path) -> None:
 
 
 def test_a_follower_that_pauses_has_the_rows_of_the_last_release() -> None:
-    (archive,) = (each for each in SHARDED if each.parent.name == LAST)
+    (archive,) = (each for each in ARCHIVES if name_of(each) == f"{LAST}-simulated")
     assert_a_follower_has_the_same_rows(archive)
 
 
@@ -79,7 +79,9 @@ def test_the_modules_that_nodes_run_replay_alike_as_leader_and_as_follower() -> 
     assert (done.returncode, done.stdout.split()) == (0, list(map(name_of, ARCHIVES))), done.stderr
 
 
-@pytest.mark.parametrize("archive", SHARDED, ids=name_of)
+@pytest.mark.parametrize(
+    "archive", [pytest.param(each, marks=marks_of(each)) for each in SHARDED], ids=name_of
+)
 def test_every_kind_of_effect_was_delivered_and_is_waiting(archive: Path) -> None:
     """The cells were held from before the kill until `released_ms`."""
     released_ms = (facts_of(archive)["time"] + HOLD_S) * 1_000
