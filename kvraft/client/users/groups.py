@@ -6,6 +6,7 @@ from collections.abc import Sequence
 from functools import partial
 
 from kvraft.client.arguments import checked
+from kvraft.client.cluster import require_level
 from kvraft.client.consistency import LINEARIZABLE, Consistency, consistency_fields
 from kvraft.client.listing import Listing, whole_list
 from kvraft.client.service import Service
@@ -28,6 +29,8 @@ from kvraft.client.users.keep import KEEP, Keep
 from kvraft.client.users.retention import Retention, set_lifetime
 from kvraft.client.wire.method import rpc
 from kvraft.v1 import group_pb2
+
+_CHANNELS_LEVEL = 9
 
 
 @checked
@@ -69,6 +72,8 @@ class Groups(Service):
         set_lifetime(request.group.disappear_after, disappear_after_s)
         if history_retention is not None:
             request.group.history_retention.CopyFrom(history_retention.to_message())
+        if broadcast:
+            await require_level(self._failover, _CHANNELS_LEVEL, "a channel needs")
         header, response = await write(self._pipeline, "create_group", request)
         return GroupResult(header, Group.of(response.group))
 
