@@ -51,5 +51,5 @@ def notice(source: str) -> str:
 
 
 def successor_notice(source: str, successor: str) -> str:
-    """Returns the message for a key of `SUCCESSORS`."""
-    return f"{source} only implies {successor} = true; replace it with that setting"
+    """Returns the message for a key of `SUCCESSORS`. A rollback still needs that key."""
+    return f"{source} only implies {successor} = true; after finalizing, replace it with that setting"

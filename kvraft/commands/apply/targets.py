@@ -194,7 +194,8 @@ class Reader:
         existing = self._existing
         if not existing.nodes[0].uses_systemd:
             raise ValueError(
-                f"the processes of {existing.directory} run from that directory, without systemd"
+                f"the processes of {existing.directory} run from that directory, without systemd; "
+                "restart them yourself, for example with `kvctl rolling-restart`"
             )
         return [
             *self.nodes(existing.nodes),

@@ -98,3 +98,4 @@ def test_an_explicit_require_auth_overrides_defaults(config):
 
 def test_the_check_names_the_replacement_of_defaults(config):
     assert "require_auth = true" in config("check", 'defaults = "0.9"').stderr
+    assert "after finalizing" in config("check", 'defaults = "0.9"').stderr

@@ -219,3 +219,9 @@ def test_one_machine_cannot_have_two_gateways(installed: Workstation) -> None:
     assert "two subdirectories name this machine" in installed.refused()
     (installed.chat / "gateway2/host").write_text("-oProxyCommand=true\n")
     assert "the machine of gateway2 is unknown" in installed.refused()
+
+
+def test_a_deployment_without_systemd_is_told_how_to_restart(new: Workstation, tmp_path: Path) -> None:
+    kvraft("init", tmp_path / "local", "localhost")
+    output = kvraft("apply", tmp_path / "local", "--wheels", new.wheels(), exit_code=2)
+    assert "kvctl rolling-restart" in output
