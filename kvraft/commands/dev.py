@@ -29,7 +29,7 @@ from kvraft.local.certs import LocalCertificates
 from kvraft.local.child_nodes import gateway_log_path, log_path, start_gateway, start_node
 from kvraft.local.issuer import LocalIssuer
 from kvraft.process import exit_codes, signals
-from kvraft.process.usage import refuse
+from kvraft.process.usage import install_advice, refuse
 from kvraft.proxy.backend import Backend
 from kvraft.storage.data_directory import ADMIN_SOCKET
 from kvraft.storage.log import read_identity
@@ -130,10 +130,7 @@ def _check_gateway(address: str) -> None:
     if missing := [
         module for module in ("h2corn", "starlette", "websockets", "yaml") if find_spec(module) is None
     ]:
-        refuse(
-            f"the gateway needs {', '.join(missing)}; in the kvraft source directory, run make quickstart "
-            "or pip install '.[gateway]'"
-        )
+        refuse(f"the gateway needs {', '.join(missing)}; {install_advice('gateway')}, or make quickstart")
     _check_address(address, f"the gateway {_NEEDS_PORT}")
 
 

@@ -54,6 +54,11 @@ def refuse(problem: str, code: int = exit_codes.USAGE) -> NoReturn:
     sys.exit(code)
 
 
+def install_advice(extra: str) -> str:
+    """Returns how to install an optional dependency. The name kvraft on PyPI is not this project."""
+    return f"run pip install 'PATH[{extra}]', where PATH is kvraft's wheel or source directory"
+
+
 def refuse_missing_extra(error: ModuleNotFoundError, extra: str) -> NoReturn:
     """Exits with the command that installs an optional dependency."""
-    refuse(f"{error.name} is not installed; in the kvraft source directory, run: pip install '.[{extra}]'")
+    refuse(f"{error.name} is not installed; {install_advice(extra)}")

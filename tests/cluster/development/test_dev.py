@@ -117,4 +117,5 @@ def test_a_gateway_that_is_not_installed_is_reported_before_anything_starts(tmp_
     assert ran.returncode == exit_codes.USAGE
     assert "the gateway needs starlette" in ran.stderr
     assert "make quickstart" in ran.stderr
+    assert "wheel" in ran.stderr
     assert not (tmp_path / "data").exists()

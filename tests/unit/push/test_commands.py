@@ -131,7 +131,7 @@ def test_missing_push_extra_is_reported(file: Path, monkeypatch) -> None:
     monkeypatch.setitem(sys.modules, "pyreqwest.client", None)
     result = run("check", "--config", file)
     assert result.exit_code == 2
-    assert "pip install '.[push]'" in result.output
+    assert "pip install 'PATH[push]', where PATH is kvraft's wheel or source directory" in result.output
 
 
 def test_a_key_is_created_once(tmp_path: Path) -> None:
