@@ -121,7 +121,11 @@ def create(
             broadcast=broadcast,
             open=bool(is_open),
         )
-    show(settings, created, f"{created.group.member_count} members")
+    show(settings, created, _members(created.group.member_count))
+
+
+def _members(count: int) -> str:
+    return f"{count} member{'' if count == 1 else 's'}"
 
 
 @group.command("set", cls=Command)
@@ -214,7 +218,11 @@ def show_(settings: Settings, *, group_id: str, no_members: bool, consistency: l
         f"title    {to_cell(found.group.title)}",
         f"data     {to_cell(found.group.data, hexadecimal=settings.hex)}",
         f"created  {found.group.create_time.isoformat()}",
-        *([f"channel  {'open' if is_open else 'closed'}, {count} members"] if found.group.broadcast else []),
+        *(
+            [f"channel  {'open' if is_open else 'closed'}, {_members(count)}"]
+            if found.group.broadcast
+            else []
+        ),
         *(
             f"pending  revision {each.revision}, reached {each.reached_members}"
             for each in found.pending_posts

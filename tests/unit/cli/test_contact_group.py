@@ -139,6 +139,11 @@ def test_contact_commands_block_unblock_and_list_users(run: Run) -> None:
     assert cells(run("contact", "blocked", "ada")) == [["eve", "direct-and-groups", time, time]]
 
 
+def test_a_group_of_one_has_a_member_in_the_singular(run: Run) -> None:
+    assert run("group", "create", "news", "ada", "--broadcast").stdout == "1 member\n"
+    assert "closed, 1 member\n" in run("group", "show", "news").stdout
+
+
 def test_group_commands_create_update_and_delete_a_group(run: Run) -> None:
     assert run("group", "create", "g", "ada", "bob", "--title", "Title").stdout == "2 members\n"
     changed = etag(run("group", "set", "g", "--title", "New", "--as", "ada"))
