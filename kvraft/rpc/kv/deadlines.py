@@ -18,12 +18,13 @@ from kvraft.machine.records import deadline, has_deadline
 from kvraft.machine.users.core import timers
 from kvraft.node.serving import Serving
 from kvraft.rpc.core import token_clock
-from kvraft.storage.interfaces import StateReader
+from kvraft.storage.interfaces import LayeredReader
 from kvraft.v1.common_pb2 import CONSISTENCY_AT_LEAST, CONSISTENCY_STALE
 
 _LAG_MS = 100
 """How far a follower's estimate may be behind the leader's time, because it applies each entry later."""
-_EXAMINED_TIMERS_MAX = 100
+_EXAMINED_TIMERS_MAX = 500
+"""Deleted ones count too. The store learns to skip a run of them after `tables.RUN_TOMBSTONES_MIN`."""
 _EMPTY_TXN = Command(txn={})
 
 
@@ -57,7 +58,7 @@ class Deadlines:
         """Returns whether a read of these rows could be in doubt, without reading them."""
         if not self._is_linearizable:
             return False
-        return count_expiring(self._node.state, start, end, self.clock_ms, self._latest_ms()) != 0
+        return count_expiring(self._node.stored, start, end, self.clock_ms, self._latest_ms()) != 0
 
     def _latest_ms(self) -> int:
         """Returns the latest that replicated time can be now."""
@@ -66,13 +67,16 @@ class Deadlines:
         return max(_later_clock_ms(node), self.clock_ms) + lag_ms
 
 
-def count_expiring(state: StateReader, start: bytes, end: bytes, after_ms: int, until_ms: int) -> int | None:
+def count_expiring(
+    state: LayeredReader, start: bytes, end: bytes, after_ms: int, until_ms: int
+) -> int | None:
     """Returns how many keys in a range of rows expire in a period, or None if it has too many timers."""
     first, after = (timers.in_background(each + 1) for each in (after_ms, until_ms))
-    due = state.scan(keys.timer_key(first, b"", b""), keys.timer_key(after, b"", b""))
-    found = [timers.parts(timer) for timer, _ in islice(due, _EXAMINED_TIMERS_MAX)]
-    if len(found) == _EXAMINED_TIMERS_MAX:
+    due = state.scan_with_tombstones(keys.timer_key(first, b"", b""), keys.timer_key(after, b"", b""))
+    rows = list(islice(due, _EXAMINED_TIMERS_MAX))
+    if len(rows) == _EXAMINED_TIMERS_MAX:
         return None
+    found = (timers.parts(timer) for timer, row in rows if row is not None)
     return sum(kind == keys.KEY_TIMER and start <= row_key < end for _, kind, row_key in found)
 
 

@@ -139,11 +139,12 @@ class KvServicer:
 
     def _counts(self, view: StateView, slices: Slices, owner_id: str, clock_ms: int) -> Iterator[int]:
         """Yields numbers that add up to a count. After one slice it reads only keys, and subtracts the
-        expired ones, which it finds by their timers. The view must be current until the first number."""
+        expired ones, which it finds by their timers. If too many timers are due, it reads the rows instead.
+        The view must be current until the first number."""
         count = len(slices.take())
         if not slices.has_ended:
             rest = self._stored_range(owner_id, *slices.rest())
-            expired = count_expiring(self._node.state, *rest, 0, clock_ms)
+            expired = count_expiring(self._node.stored, *rest, -1, clock_ms)
             if expired is not None:
                 yield count - expired
                 yield from view.count(*rest)

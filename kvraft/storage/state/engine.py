@@ -45,8 +45,8 @@ class EngineReader(StateReader, Protocol):
         ...
 
     def keys(self, start: bytes, end: bytes) -> Iterator[list[bytes]]:
-        """Like `walk`, but yields only the keys, in short lists that are not empty. It verifies their number,
-        and not their checksums."""
+        """Like `walk`, but yields only the keys, in lists from up to 64 pages. It verifies checksums only
+        beside the bounds, after the last list."""
         ...
 
     def history(self, key: bytes) -> Iterator[bytes]:

@@ -19,7 +19,7 @@ class TolerantReader:
         """A miss of `vital_key` must still be certain."""
         self._reader, self._on_damage, self._vital_key = reader, on_damage, vital_key
         self.get, self.stream, self.walk = reader.get, reader.stream, reader.walk
-        self.history, self.close = reader.history, reader.close
+        self.keys, self.history, self.close = reader.keys, reader.history, reader.close
 
     def verify_miss(self, key: bytes) -> int:
         try:

@@ -160,9 +160,9 @@ class _Snapshot:
             at = bisect_left(stored, key)
             is_stored = at < len(stored) and stored[at] == key
             added += (value is not None) - is_stored
-            size_bytes += (
-                _CHANGE_BYTES + len(value or b"") + (0 if is_stored else self.reader.verify_miss(key))
-            )
+            # The lookup detects a damaged key, which could differ from this one or equal it.
+            size_bytes += len(self.reader.get(key) or b"") if is_stored else self.reader.verify_miss(key)
+            size_bytes += _CHANGE_BYTES + len(value or b"")
         return len(stored) + added, end
 
     def _upper_layers(self, start: bytes, end: bytes | None, reverse: bool) -> list[Iterator[Row]]:
@@ -261,13 +261,15 @@ class LayeredView:
     def count(self, start: bytes, end: bytes) -> Iterator[int]:
         snapshot, reader, stored = self._snapshot, None, list[bytes]()
         batches: Iterator[list[bytes]] = iter(())
-        while start < end:
+        has_ended = start >= end
+        while not has_ended:
             with snapshot.lock:
                 self._check_readable(start)
                 if reader is not snapshot.reader:
                     reader, batches, stored = snapshot.reader, snapshot.reader.keys(start, end), []
                 stored = stored or next(batches, [])
                 count, start = snapshot.count(stored, start, stored[-1] + b"\0" if stored else end)
+            has_ended = start == end and not stored  # the reader verifies the bounds after its last batch
             del stored[: bisect_left(stored, start)]
             yield count
 

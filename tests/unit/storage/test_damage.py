@@ -114,14 +114,20 @@ def test_a_count_fails_instead_of_being_wrong(tmp_path: Path, rows: Rows) -> Non
     assert failures > 15
 
 
-@pytest.mark.parametrize("end", [b"\x01c", b"\x02"], ids=["at the bound", "under a tombstone"])
-def test_a_count_notices_a_damaged_key_that_stays_in_order(tmp_path: Path, end: bytes) -> None:
+@pytest.mark.parametrize(
+    ("end", "changed"),
+    [(b"\x01c", None), (b"\x01cuser\0", None), (b"\x02", b"\x01buser"), (b"\x02", b"\x01cuser")],
+    ids=["beyond the bound", "at the bound", "from a changed key", "to a changed key"],
+)
+def test_a_count_notices_a_damaged_key_that_stays_in_order(
+    tmp_path: Path, end: bytes, changed: bytes | None
+) -> None:
     with opened(tmp_path) as state:
         state.put(b"\x01buser", b"value", None)
         state.mark_applied(1, 1)
         state.flush_now()
-        if end == b"\x02":
-            state.delete(b"\x01buser", b"value")
+        if changed:
+            state.put(changed, b"new", state.get(changed))
         flip(data_file(tmp_path), key_offset(data_file(tmp_path), b"buser") + 1, 0)
         with contextlib.closing(state.view()) as view, pytest.raises(DamagedStateError):
             sum(view.count(b"\x01", end))

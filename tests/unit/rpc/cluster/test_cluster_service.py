@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import asyncio
+import itertools
+from types import SimpleNamespace
 
 import pytest
 
@@ -59,6 +61,21 @@ def test_a_transfer_that_its_target_misses_is_repeated(service: Service, monkeyp
     monkeypatch.setattr(cluster_service, "TRANSFER_RETRY_S", 0)
     request = cluster_pb2.TransferLeadershipRequest(member_id=3)
     assert service.call(service.cluster.TransferLeadership, request).header.leader_id == 3
+
+
+@pytest.mark.parametrize(("member_id", "attempts"), [(0, 1), (3, 2)])
+def test_a_transfer_is_repeated_only_to_a_named_target_and_after_a_pause(
+    service: Service, monkeypatch, member_id: int, attempts: int
+) -> None:
+    service.node.leader_id, events = 1, []
+    monkeypatch.setattr(type(service.node.roster), "enqueue", lambda _, event: events.append(event))
+    clock = SimpleNamespace(monotonic=itertools.count(0, 0.9).__next__)
+    monkeypatch.setattr(cluster_service, "time", clock)
+    monkeypatch.setattr(cluster_service, "TRANSFER_POLL_S", 0)
+    request = cluster_pb2.TransferLeadershipRequest(member_id=member_id)
+    with pytest.raises(Failed, match="did not take over in time"):
+        service.call(service.cluster.TransferLeadership, request)
+    assert len(events) == attempts
 
 
 def test_a_transfer_that_times_out_has_advice_for_a_voter(service: Service, monkeypatch) -> None:

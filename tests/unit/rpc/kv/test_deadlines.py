@@ -6,6 +6,7 @@ import pytest
 
 from kvraft.api.errors import no_space_to_commit
 from kvraft.rpc.core import token_clock
+from kvraft.rpc.kv import deadlines
 from kvraft.v1 import common_pb2, kv_pb2, pipeline_pb2
 from tests.unit.rpc.conftest import Failed
 
@@ -125,7 +126,8 @@ def test_a_range_does_not_wait_for_a_deadline_outside_it(service, node):
 
 
 @pytest.mark.parametrize(("owner", "expired"), [(None, 30), ("ann", 30), (None, 150)])
-def test_a_long_count_omits_expired_keys_that_are_still_stored(service, node, owner, expired):
+def test_a_long_count_omits_expired_keys_that_are_still_stored(service, node, owner, expired, monkeypatch):
+    monkeypatch.setattr(deadlines, "_EXAMINED_TIMERS_MAX", 100)
     for number in range(300):
         ttl = SECOND if number % 2 and number >= 300 - 2 * expired else {"seconds": 60}
         service.call(service.kv.Put, kv_pb2.PutRequest(key=b"k%03d" % number, ttl=ttl, owner=owner))
