@@ -3,12 +3,16 @@
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Iterator
+from contextlib import contextmanager
 
 import pytest
 
-from kvraft.machine.users.core import channel_rows, outbox
+from kvraft.machine.cells import retried_sends
+from kvraft.machine.users.core import channel_rows, keys, outbox, pending_effects
 from kvraft.machine.users.queues import queues
-from kvraft.v1 import group_pb2
+from kvraft.node.cells import urgent
+from kvraft.v1 import contact_pb2, group_pb2, message_pb2
 from tests.sim.catching_seeds import search
 from tests.sim.cells import channels, rollbacks
 from tests.sim.cells.chatting import ANN, BOB, CY
@@ -62,6 +66,14 @@ def queued(chat: Story, user_id: str) -> dict[int, str]:
     """Returns the IDs of the channel's posts, edits and deletions in a queue, by sequence number."""
     found = queues.live_after(chat.state_of(user_id), user_id, "phone", 0, 0)
     return {each.seq: each.message.message_id for each in found if each.message.sender_id == ANN}
+
+
+@contextmanager
+def no_timers() -> Iterator[None]:
+    """Keeps the broadcasts unfinished."""
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(channels.timers, "WORK_MAX", 0)
+        yield
 
 
 @story
@@ -123,8 +135,7 @@ async def test_a_restored_channel_repeats_no_change_and_no_post_without_history(
     await chat.post(ANN, "edited", "deleted")
     await channels.delivered(chat.world)
     names = {"sender_id": ANN, "group_id": "team"}
-    with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(channels.timers, "WORK_MAX", 0)  # no timer fires
+    with no_timers():
         await chat.site.apply(0, send_message=chat.request(ANN, "team", "brief", keep_history=False))
         await chat.site.apply(0, edit_message=names | {"message_id": "edited", "payload": b"new"})
         await chat.site.apply(0, delete_message=names | {"message_id": "deleted"})
@@ -153,6 +164,127 @@ async def test_the_retry_of_a_lost_post_without_history_arrives_once(chat: Story
 
 
 @story
+async def test_repeated_posts_do_not_displace_the_record_of_a_lost_one(chat: Story) -> None:
+    await create(chat, [BOB])
+    await chat.drain()
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(retried_sends, "RECORDS_MAX", 2)
+        with no_timers():
+            await chat.post(ANN, "one", "two")
+            backup = rollbacks.back_up(chat.world, 0)
+        await chat.post(ANN, "lost")
+        await channels.delivered(chat.world)
+        await chat.roll_back(0, backup)
+        await chat.post(ANN, "lost")
+        await channels.delivered(chat.world)
+    assert chat.received(BOB) == ["one", "two", "lost"]
+
+
+@story
+async def test_a_second_restore_does_not_repeat_the_retry_of_a_lost_post(chat: Story) -> None:
+    await create(chat, [BOB])
+    backup = await chat.back_up(0)
+    await chat.send(ANN, "team", "brief", keep_history=False)
+    await channels.delivered(chat.world)
+    await chat.roll_back(0, backup)
+    with no_timers():
+        await chat.send(ANN, "team", "brief", keep_history=False)
+        backup = rollbacks.back_up(chat.world, 0)
+    await channels.delivered(chat.world)
+    await chat.roll_back(0, backup)
+    await channels.delivered(chat.world)
+    assert chat.received(BOB) == ["brief"]
+
+
+@story
+async def test_a_subscriber_keeps_the_revision_of_the_last_broadcast_for_30_days(chat: Story) -> None:
+    async def rows_after(days: int) -> int:
+        for cell in chat.world.cells:
+            cell.skew_ms = days * 86_400_000
+        await asyncio.sleep(10)
+        return len(list(chat.state_of(BOB).scan(*keys.of_user_range(BOB, channel_rows.RECEIVED))))
+
+    await create(chat, [BOB])
+    await chat.send(ANN, "team", "brief", keep_history=False)
+    await channels.delivered(chat.world)
+    assert await rows_after(30) == 1
+    assert await rows_after(31) == 0
+
+
+async def deliver_urgently(chat: Story) -> None:
+    """Brings Bob the channel's broadcasts despite a backup, as a write that awaits its effects does."""
+    await asyncio.sleep(3)
+    await urgent.exchange(chat.site.node(0).cells, "team", BOB)
+
+
+async def resume_during_a_backup(chat: Story, *, is_repeated: bool = False) -> None:
+    """Restores the channel with an unfinished post, which reaches Bob while a backup pauses his cell."""
+    await create(chat, [BOB])
+    await chat.post(ANN, "earlier")
+    await channels.delivered(chat.world)
+    with no_timers():
+        await chat.post(ANN, "resumed")
+        backup = rollbacks.back_up(chat.world, 0)
+    if is_repeated:
+        await channels.delivered(chat.world)
+    with no_timers():
+        await chat.roll_back(0, backup)
+        await chat.hold()
+    await deliver_urgently(chat)
+    assert await chat.team_history(BOB) == ["earlier", "resumed"]
+    assert is_repeated or pending_effects.of_user(chat.state_of(BOB), BOB)
+
+
+@story
+async def test_a_pending_post_of_a_restored_channel_can_be_cleared(chat: Story) -> None:
+    await resume_during_a_backup(chat)
+    await chat.site.apply(1, clear_conversation={"user_id": BOB, "group_id": "team"})
+    await chat.settle()
+    assert chat.received(BOB) == []
+    assert await chat.team_history(BOB) == []
+
+
+@story
+async def test_a_pending_post_of_a_restored_channel_can_be_read(chat: Story) -> None:
+    await resume_during_a_backup(chat)
+    await chat.read_all(BOB, group_id="team")
+    await chat.settle()
+    assert await chat.unread(BOB) == [0]
+
+
+@story
+async def test_a_pending_post_of_a_restored_channel_outlasts_a_later_block(chat: Story) -> None:
+    await resume_during_a_backup(chat)
+    block = {"user_id": BOB, "blocked_id": ANN, "scope": contact_pb2.BLOCK_SCOPE_DIRECT_AND_GROUPS}
+    await chat.site.apply(1, block_user=block)
+    await chat.settle()
+    assert await chat.team_history(BOB) == ["earlier", "resumed"]
+    assert chat.received(BOB) == ["earlier", "resumed"]
+
+
+@story
+async def test_a_post_that_is_repeated_during_a_backup_counts_as_unread_once(chat: Story) -> None:
+    await resume_during_a_backup(chat, is_repeated=True)
+    request = message_pb2.MarkReadRequest(user_id=BOB, group_id="team", through_revision=1)
+    assert (await chat.client.write(request)).unread_count == 2
+    await chat.settle()
+
+
+@story
+async def test_a_post_without_history_is_no_pending_effect(chat: Story) -> None:
+    await create(chat, [BOB])
+    await chat.drain()
+    await chat.hold()
+    await chat.send(ANN, "team", "brief", keep_history=False)
+    await chat.post(ANN, "kept")
+    await deliver_urgently(chat)
+    assert await chat.team_history(BOB) == ["kept"]
+    assert len(pending_effects.of_user(chat.state_of(BOB), BOB)) == 1
+    await chat.settle()
+    assert chat.received(BOB) == ["brief", "kept"]
+
+
+@story
 async def test_a_restored_subscriber_regains_the_history_while_posts_are_pending(chat: Story) -> None:
     await create(chat, [each for each in OTHERS if each != BOB])
     await chat.post(ANN, "earlier")
@@ -161,8 +293,7 @@ async def test_a_restored_subscriber_regains_the_history_while_posts_are_pending
     await subscribe(chat, BOB)
     await chat.post(ANN, "lost")
     await channels.delivered(chat.world)
-    with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(channels.timers, "WORK_MAX", 0)  # no timer fires
+    with no_timers():
         await chat.post(ANN, "one", "two")
         await chat.roll_back(1, backup)
     await channels.delivered(chat.world)

@@ -27,6 +27,7 @@ from kvraft.machine.results import DONE, DoneResult, Failed
 from kvraft.machine.users.accounts import fanout
 from kvraft.machine.users.core import effects, outbox, pending_effects, placement
 from kvraft.machine.users.core.space import UserSpace
+from kvraft.machine.users.groups import broadcasts
 from kvraft.machine.users.messages import copies, read_markers
 from kvraft.storage.interfaces import StateReader
 
@@ -157,7 +158,8 @@ def _advance(
     elif is_applied:  # what users have seen stands, whomever they have blocked since
         taken = _converted(pending_effects.take(space, entry))
     else:
-        pending_effects.add(space, entry, fanout.without_blockers(space, effect.parsed()))
+        lacking = broadcasts.without_repeats(space, effect.parsed())
+        pending_effects.add(space, entry, fanout.without_blockers(space, lacking))
     _store(space, entry.source, entry.destination, new)
     space.touched.received[entry.source, entry.destination] = new.received
     return due if taken is None else chain(due, taken)

@@ -19,7 +19,7 @@ from kvraft.internal.v1.cell_pb2 import Effect
 from kvraft.machine import features, plain
 from kvraft.machine.plain import Delivery, Outgoing, Posted
 from kvraft.machine.users.accounts import fanout
-from kvraft.machine.users.core import effects, keys, outbox, timers
+from kvraft.machine.users.core import effects, keys, outbox, pending_effects, timers
 from kvraft.machine.users.core.row_kinds import Kind, Timer
 from kvraft.machine.users.core.rows import devices_of
 from kvraft.machine.users.core.space import UserSpace
@@ -73,8 +73,11 @@ def receive(space: UserSpace, entry: Delivery, effect: Posted, arrival_revision:
     message = effect.message
     if message is not None and effect.kind in ("enqueue", "keep_for_sender", "channel_post"):
         is_send = message.content_type != CONTENT_TYPE_EVENT and not message.has_receipt
+        # A restored channel repeats posts that were never lost. Their records would displace the others.
+        is_resumed = effect.kind == "channel_post" and effect.revision < outbox.restore_revision(entry.seq)
         if (
             is_send
+            and not is_resumed
             and space.level >= features.CELL_RESTORE
             and (earlier := _record(space, entry, effect, message))
         ):
@@ -143,9 +146,6 @@ def _receive_retry(
         own = Effect()
         own.CopyFrom(effect)
         own.owner_ids[:], own.incarnations[:] = [user_id], effect.incarnations[at : at + 1]
-        if user_id in earlier and effect.HasField("channel_post"):
-            yield from _supersede(space, user_id, effect, message, earlier[user_id])
-            continue  # it has no history, so no view changes
         if user_id in earlier and effect.keep_for_sender:
             if not _remove_entry(space, effect, message, earlier[user_id]):
                 continue
@@ -154,7 +154,8 @@ def _receive_retry(
             if not is_due or space.level >= features.RESTORED_COPIES:
                 yield from _supersede(space, user_id, effect, message, earlier[user_id])
             if is_due:
-                own.enqueue.device_id = _NO_DEVICE  # a member's view must still show the group's new entry
+                # A member's view or last broadcast must still record the new revision.
+                pending_effects.order_of(own).device_id = _NO_DEVICE
             view = history_rows.group_view(user_id, message.group_id)
             if effect.enqueue.log_number and space.get(view.thread()) is not None:
                 journal.add(space, view.owner, view.name, journal.RESET)

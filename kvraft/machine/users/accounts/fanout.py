@@ -12,7 +12,7 @@ from kvraft.internal.v1 import cell_pb2
 from kvraft.machine import features
 from kvraft.machine.plain import DEFAULT_TIMES, Outgoing, Posted, Recipient, Times
 from kvraft.machine.users.accounts import blocks, dropped_messages
-from kvraft.machine.users.core import effects, keys, policy
+from kvraft.machine.users.core import effects, keys, pending_effects, policy
 from kvraft.machine.users.core.effects import Effect
 from kvraft.machine.users.core.rows import (
     Device,
@@ -216,7 +216,7 @@ def _record_late(space: UserSpace, user_ids: list[str], effect: Effect) -> None:
 
 def without_blockers(space: UserSpace, posted: cell_pb2.Effect) -> cell_pb2.Effect:
     """Returns an effect whose recipients no longer depend on later blocks."""
-    if not posted.enqueue.honors_blocks:
+    if not pending_effects.order_of(posted).honors_blocks:
         return posted
     message, decided = Message.FromString(posted.message), cell_pb2.Effect()
     decided.CopyFrom(posted)
@@ -226,7 +226,7 @@ def without_blockers(space: UserSpace, posted: cell_pb2.Effect) -> cell_pb2.Effe
             _record_blocked(space, user_id, message, (posted.revision, posted.clock_ms))
         else:
             decided.owner_ids.append(user_id)
-    decided.enqueue.honors_blocks = False
+    pending_effects.order_of(decided).honors_blocks = False
     return decided
 
 

@@ -30,7 +30,7 @@ from kvraft.storage.interfaces import StateReader
 
 APPLIED_AT_ONCE_MAX = 1_000
 """Pending effects of up to 4 KiB that a read applies without waiting. Its time grows with their number."""
-_VISIBLE = ("keep_for_sender", "change", "channel_post", "joined", "backfill", "left")
+_VISIBLE = ("keep_for_sender", "change", "joined", "backfill", "left")
 _MARKERS = b"\xff"
 _DECODING_WORK = 4
 """The cost of decoding a pending effect and its message."""
@@ -55,7 +55,13 @@ def marker_key(user_id: str, name: bytes) -> bytes:
 
 def is_visible(effect: Posted) -> bool:
     """Returns whether an effect changes its owners' history or list of groups."""
-    return effect.kind in _VISIBLE or (effect.kind == "enqueue" and effect.body.log_number > 0)
+    is_queued = effect.kind in ("enqueue", "channel_post")
+    return effect.kind in _VISIBLE or (is_queued and effect.body.log_number > 0)
+
+
+def order_of(effect: Effect) -> Effect.Enqueue:
+    """Returns the `enqueue` or `channel_post` field of an effect, whichever is set."""
+    return effect.channel_post if effect.HasField("channel_post") else effect.enqueue
 
 
 def add(space: UserSpace, entry: Delivery, effect: Effect) -> None:

@@ -68,16 +68,28 @@ class _Broadcast:
 def _receive_once(space: UserSpace, user_ids: Sequence[str], effect: Effect) -> Iterator[int]:
     """Queues a post, except for the users whom it had reached before the channel's cell lost its progress."""
     if effect.body.log_number:
-        lacking = [each for each in user_ids if not _is_in_view(space, each, effect)]
+        group_id = effect.message.group_id
+        lacking = [each for each in user_ids if _viewed_revision(space, each, group_id) < effect.revision]
     else:
         lacking = yield from channel_rows.note_received(space, user_ids, effect)
     effect.kind, effect.body = "enqueue", plain.posted(cell_pb2.Effect(enqueue=effect.body)).body
     yield from fanout.receive_in_steps(space, lacking, effect)
 
 
-def _is_in_view(space: UserSpace, user_id: str, post: Effect) -> bool:
-    view = space.get(history_rows.group_view(user_id, post.message.group_id).thread())
-    return history_rows.decode_thread(view or b"").last_revision >= post.revision
+def without_repeats(space: UserSpace, posted: cell_pb2.Effect) -> cell_pb2.Effect:
+    """Removes the users who have had a repeated post from its effect, before that becomes pending."""
+    if posted.HasField("channel_post"):
+        group_id = Message.FromString(posted.message).group_id
+        posted.owner_ids[:] = [
+            each for each in posted.owner_ids if _viewed_revision(space, each, group_id) < posted.revision
+        ]
+    return posted
+
+
+def _viewed_revision(space: UserSpace, user_id: str, group_id: str) -> int:
+    """Returns the revision of the last post with history that has reached a user."""
+    view = space.get(history_rows.group_view(user_id, group_id).thread())
+    return history_rows.decode_thread(view or b"").last_revision
 
 
 def refusal(space: UserSpace, group_id: str) -> Failed | None:

@@ -87,8 +87,8 @@ def _covers(request: ClearConversationRequest, message: Message, revision: int) 
 def _clear_pending(space: UserSpace, request: ClearConversationRequest, row_key: bytes) -> int:
     """Keeps a pending effect's entry out of the history. Returns its revision, or 0 if it is not cleared."""
     effect = pending_effects.find(space, row_key)
-    message = Message.FromString(effect.message)
-    is_entry = effect.keep_for_sender or effect.enqueue.log_number
+    message, order = Message.FromString(effect.message), pending_effects.order_of(effect)
+    is_entry = effect.keep_for_sender or order.log_number
     if not is_entry or not _covers(request, message, effect.revision):
         return 0
     if effect.keep_for_sender:
@@ -96,7 +96,7 @@ def _clear_pending(space: UserSpace, request: ClearConversationRequest, row_key:
             space, history_rows.direct(request.user_id, request.peer_id), effect.revision, effect.message
         )
     elif message.content_type == CONTENT_TYPE_EVENT:  # the devices still need it
-        effect.enqueue.log_number = 0
+        order.log_number = 0
     else:
         devices, accepted = devices_of(space.state, request.user_id), (effect.revision, effect.clock_ms)
         outcomes.add(space, devices, message, accepted, outcomes.CLEARED)

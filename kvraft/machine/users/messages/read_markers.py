@@ -321,7 +321,7 @@ def _pending_entries(space: UserSpace, request: MarkRead) -> list[_PendingEffect
         return found
     for arrival_revision, effect in pending_effects.of_channel(space, user_id, source_id):
         message = message_pb2.Message.FromString(effect.message)
-        is_entry = effect.keep_for_sender or effect.enqueue.log_number
+        is_entry = effect.keep_for_sender or pending_effects.order_of(effect).log_number
         if is_entry and (message.user_id, message.group_id) == (request.peer_id, request.group_id):
             found.append(_PendingEffect(arrival_revision, effect, message))
     return found
