@@ -63,13 +63,14 @@ def register(
 def _note_login(
     user: row_pb2.UserRow, device: session_pb2.Device, login_ms: int, *, is_renamed: bool
 ) -> None:
-    """Gives a device the login of a request, unless that is another device's, which renames this one or has
-    done so before. The login that is left over is kept for the device's revocation, because the caller is
-    not known for certain."""
+    """Gives a device the login of a request, unless that is another device's, which renames this one. The
+    login that is left over is kept for the device's revocation, because the caller is not known for certain.
+
+    A repeated rename looks like the device's own request with a shared login, so it counts as that."""
     given = session_pb2.Device(device_id=device.device_id)
     given.login_time.FromMilliseconds(login_ms)
     is_held = any(each.login_time == given.login_time for each in user.devices)
-    if is_held and (is_renamed or given in user.earlier_logins):
+    if is_held and is_renamed:
         earlier = given
     else:
         earlier = session_pb2.Device(device_id=device.device_id, login_time=device.login_time)

@@ -126,8 +126,7 @@ def test_a_device_that_renames_another_keeps_its_login(logout: str) -> None:
     async def story(port: SecuredPort) -> None:
         laptop = signed(auth_time=NOW_S - 50)
         await port.ask(laptop, RegisterDeviceRequest(user_id="ann", device_id="laptop"))
-        for _ in range(2):
-            await port.ask(laptop, RegisterDeviceRequest(**TABLET, label="lost"))
+        await port.ask(laptop, RegisterDeviceRequest(**TABLET, label="lost"))
         port.node.do(**{logout: TABLET})
         wait(port, 1)
         assert await refusal(port, refreshed(auth_time=TABLET_LOGIN_S)) == "SESSION_REVOKED"
@@ -146,6 +145,35 @@ def test_a_device_that_registers_again_with_a_shared_login_revokes_it(logout: st
         wait(port, 1)
         for login_s in (NOW_S - 50, TABLET_LOGIN_S):
             assert await refusal(port, refreshed(auth_time=login_s)) == "SESSION_REVOKED"
+
+    with_tablet(story, auth_time=TABLET_LOGIN_S)
+
+
+@LOGOUTS
+def test_a_device_that_returns_to_a_shared_login_revokes_it(logout: str) -> None:
+    async def story(port: SecuredPort) -> None:
+        shared = signed(auth_time=NOW_S - 50)
+        await port.ask(shared, RegisterDeviceRequest(user_id="ann", device_id="laptop"))
+        for token in (shared, signed(auth_time=TABLET_LOGIN_S), shared):
+            await port.ask(token, RegisterDeviceRequest(**TABLET))
+        port.node.do(**{logout: TABLET})
+        wait(port, 1)
+        for login_s in (NOW_S - 50, TABLET_LOGIN_S):
+            assert await refusal(port, refreshed(auth_time=login_s)) == "SESSION_REVOKED"
+
+    with_tablet(story, auth_time=TABLET_LOGIN_S)
+
+
+@LOGOUTS
+def test_a_shared_login_is_revoked_if_it_registers_a_device_after_renaming_it(logout: str) -> None:
+    async def story(port: SecuredPort) -> None:
+        shared = signed(auth_time=NOW_S - 50)
+        await port.ask(shared, RegisterDeviceRequest(user_id="ann", device_id="laptop"))
+        for _ in range(2):
+            await port.ask(shared, RegisterDeviceRequest(**TABLET, label="iPad"))
+        port.node.do(**{logout: TABLET})
+        wait(port, 1)
+        assert await refusal(port, refreshed(auth_time=NOW_S - 50)) == "SESSION_REVOKED"
 
     with_tablet(story, auth_time=TABLET_LOGIN_S)
 
