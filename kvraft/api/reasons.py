@@ -582,9 +582,7 @@ class Reason(ReasonRow):
 
     # --- the change feed ------------------------------------------------------------------------
 
-    SUBSCRIPTION_NOT_FOUND = _row(
-        "NOT_FOUND", "the subscription does not exist", "create it first", number=75
-    )
+    SUBSCRIPTION_NOT_FOUND = _row("NOT_FOUND", "the subscription does not exist", number=75)
     TOO_MANY_SUBSCRIPTIONS = _row(
         "FAILED_PRECONDITION",
         f"the limit of {limits.SUBSCRIPTIONS_MAX} subscriptions is reached",

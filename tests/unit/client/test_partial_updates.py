@@ -9,7 +9,8 @@ from typing import Any
 
 import pytest
 
-from kvraft.client import Client, InvalidArgument
+from kvraft.client import Client, InvalidArgument, NotFound
+from kvraft.client.users import keep
 from kvraft.client.wire.failover import Failover
 from kvraft.machine import features
 from tests.support.fakes.one_node import one_node
@@ -92,6 +93,28 @@ def test_a_new_age_limit_restores_no_payloads(race: Race) -> None:
         read=lambda client: client.changes.subscriptions(),
     ).subscriptions
     assert (status.subscription.include_payloads, status.subscription.max_age_s) == (False, 60)
+
+
+@pytest.mark.parametrize(
+    "set_limit",
+    [
+        lambda client, limit: client.auth.update_principal("ops", operations_per_second=limit),
+        lambda client, limit: client.changes.subscribe("search", max_age_s=limit),
+    ],
+    ids=["principal", "subscription"],
+)
+def test_the_last_conflict_is_reported_as_one(
+    race: Race, set_limit: Callable[[Client, int], Awaitable[Any]], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(keep, "_BACKOFFS_S", ())
+    with pytest.raises(NotFound, match="has changed since it was read") as raised:
+        race(
+            create=lambda client: set_limit(client, 60),
+            update=lambda client: set_limit(client, 70),
+            interrupt=lambda client: set_limit(client, 80),
+            read=lambda client: client.auth.get(),
+        )
+    assert "create it" not in str(raised.value).lower()
 
 
 def test_updates_work_before_finalization() -> None:

@@ -183,7 +183,8 @@ def update_principal(
     if space.level >= features.CONDITIONAL_UPDATES and request.HasField("expected"):
         stored = auth_pb2.Principal.FromString(space.get(keys.principal_key(principal.name)) or b"")
         if stored not in (request.expected, principal):
-            return Failed(Reason.PRINCIPAL_NOT_FOUND, name=principal.name)
+            cause = "the principal has changed since it was read"
+            return Failed(Reason.PRINCIPAL_NOT_FOUND, name=principal.name, metadata=(("cause", cause),))
     for role in principal.roles:
         if role not in BUILT_IN and space.get(keys.role_key(role)) is None:
             return Failed(Reason.ROLE_NOT_FOUND, name=role)

@@ -110,7 +110,8 @@ def update(
             (each.subscription for each in items if each not in others), message_pb2.Subscription()
         )
         if current not in (request.expected, subscription):  # a retry finds its own result
-            return Failed(Reason.SUBSCRIPTION_NOT_FOUND)
+            cause = "the subscription has changed since it was read"
+            return Failed(Reason.SUBSCRIPTION_NOT_FOUND, metadata=(("cause", cause),))
     item = SubscriptionsRow.Item(id=space.revision if known is None else known.id, subscription=subscription)
     _store(space, [*others, item], f"UpdateSubscription {given.name}")
     return message_pb2.UpdateSubscriptionResult(subscription=subscription)
