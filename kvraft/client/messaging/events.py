@@ -153,7 +153,7 @@ class SettingsChanged:
 
 @dataclass(frozen=True, slots=True)
 class ConversationCleared:
-    """The user cleared the conversation on another device."""
+    """The user cleared the conversation on another device or, if many copies were queued, on any."""
 
     kind: Literal["cleared"] = field(default="cleared", init=False, repr=False)
     through_revision: int

@@ -280,7 +280,8 @@ class History(Service):
         theirs.
 
         Pass the newest revision on screen as `through_revision` to keep a message that arrives meanwhile (0:
-        remove all). The user's devices other than `device_id` receive a `ConversationCleared` event.
+        remove all). The user's devices other than `device_id` receive a `ConversationCleared` event. So does
+        that device if the removal of queued copies continues after the response.
         """
         request = message_pb2.ClearConversationRequest(
             user_id=user_id,

@@ -1331,7 +1331,7 @@ type MessageEvent_Settings struct {
 }
 
 type MessageEvent_Cleared_ struct {
-	// The user cleared the conversation on another device.
+	// The user cleared the conversation on another device or, if many copies were queued, on any.
 	Cleared *MessageEvent_Cleared `protobuf:"bytes,8,opt,name=cleared,proto3,oneof"`
 }
 
@@ -6123,7 +6123,8 @@ type ClearConversationRequest struct {
 	// Removes the entries up to and including this revision (default: all). Pass the newest revision
 	// on screen to keep a message that arrives meanwhile.
 	ThroughRevision uint64 `protobuf:"varint,4,opt,name=through_revision,json=throughRevision,proto3" json:"through_revision,omitempty"`
-	// Optional ID of the device on which the user cleared it. It receives no event.
+	// Optional ID of the device on which the user cleared it. It receives no event, unless the
+	// removal of queued copies continues after the response.
 	DeviceId string `protobuf:"bytes,5,opt,name=device_id,json=deviceId,proto3" json:"device_id,omitempty"`
 	// Optional. Deduplicates retries of this write.
 	RequestId     *RequestId `protobuf:"bytes,6,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
