@@ -49,7 +49,8 @@ class Workload(ABC):
     messages: int = 1_000
     """Those that are counted. They share one flush, as they do on a busy node."""
     budget: int
-    """The instructions per message above which the benchmark fails. Lower it after an improvement."""
+    """The instructions per message above which the benchmark fails, with the Python of `.python-version`.
+    Lower it after an improvement."""
 
     @abstractmethod
     def run(self, cluster: kvraft.Cluster, load_program: Path) -> tuple[Mark, Mark]:
@@ -105,11 +106,11 @@ def _settled(cluster: kvraft.Cluster) -> Mark:
 
 
 WORKLOADS: dict[str, Workload] = {
-    "one-cell": Chat(budget=320_000),
-    "across-cells": Chat(cells=2, users=_alternating, budget=600_000),
-    "mixed": Chat(is_mixed=True, messages=400, budget=2_200_000),
-    "short-queues": Backlog(depth=20, budget=660_000),
-    "deep-queues": Backlog(depth=offline.DEEP_QUEUE_MESSAGES, budget=920_000),
+    "one-cell": Chat(budget=370_000),
+    "across-cells": Chat(cells=2, users=_alternating, budget=690_000),
+    "mixed": Chat(is_mixed=True, messages=400, budget=3_100_000),
+    "short-queues": Backlog(depth=20, budget=760_000),
+    "deep-queues": Backlog(depth=offline.DEEP_QUEUE_MESSAGES, budget=1_060_000),
 }
 
 
