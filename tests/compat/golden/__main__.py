@@ -24,13 +24,14 @@ from pathlib import Path
 from kvraft.version import __version__
 from tests.cluster.support.harness import Cluster
 from tests.compat.golden import deployment, files, frames, record, record_archives, record_messenger
-from tests.compat.golden.story import FLAGS, GOLDEN, answers, tell
+from tests.compat.golden.story import FLAGS, GOLDEN, answers, tell, tell_of_level_9
 
 
 async def _node(directory: Path, into: Path) -> None:
     async with Cluster(directory, nodes=1, flags=FLAGS) as cluster:
         async with cluster.client() as client:
             await tell(client)
+            await tell_of_level_9(client)
             (into / "answers.jsonl").write_text(await answers(client))
         cluster.signal(1, signal.SIGTERM)
         assert await cluster.ended(1) == 0

@@ -18,6 +18,7 @@ from urllib.parse import unquote
 
 from kvraft.api.limits import QUEUE_MESSAGES_MAX
 from kvraft.api.shards import shard_of
+from kvraft.machine import features
 from tests.cluster.support.harness import eventually
 from tests.compat.golden.record import JWKS
 
@@ -52,10 +53,15 @@ class Cast:
     time_s: Callable[[], float]
     visit: Callable[[str, str], Awaitable[None]]
     """Connects a user's device as the chat SDK does, and disconnects it."""
+    level: int = features.LATEST
+    """The feature level at which its data was recorded."""
 
     def __post_init__(self) -> None:
         self.ann, self.amy, self.team, self.club = self._names(self.near, "ann", "amy", "team", "club")
         self.bob, self.eve, self.zoe, self.nobody = self._names(self.far, "bob", "eve", "zoë", "nobody")
+        (self.news,) = self._names(self.near, "news")
+        """A channel."""
+        self.groups = (self.team, self.club, self.news)
         self.users = (self.ann, self.amy, self.bob, self.eve, self.zoe)
 
     def _names(self, cell_id: int, *names: str) -> list[str]:
@@ -73,11 +79,11 @@ class Cast:
         return datetime.fromtimestamp(int(self.time_s() + ahead_s), UTC).isoformat()
 
     def to(self, destination: str) -> dict[str, str]:
-        return {"group_id" if destination in (self.team, self.club) else "user_id": destination}
+        return {"group_id" if destination in self.groups else "user_id": destination}
 
     def talk(self, user: str, other: str) -> dict[str, str]:
         """Returns the fields that name one of a user's conversations."""
-        return {"user_id": user, "group_id" if other in (self.team, self.club) else "peer_id": other}
+        return {"user_id": user, "group_id" if other in self.groups else "peer_id": other}
 
     def sending(self, sender: str, to: str, text: str, more: Any = (), **options: Any) -> dict[str, Any]:
         """Returns a request whose message ID is its text. `more` are further fields of the message."""
@@ -103,6 +109,14 @@ class Cast:
         pulled = await self.do("Message.PullMessages", user_id=user, device_id=device, max_messages=256)
         messages = [each["message"] for each in pulled["deliveries"]]
         return [next(iter(each["event"])) if "event" in each else each["message_id"] for each in messages]
+
+    async def broadcast(self) -> None:
+        """Waits until the channel has queued its posts, or passed them to the outbox."""
+
+        async def is_done() -> bool:
+            return not (await self.do("Group.GetGroup", group_id=self.news))["pending_posts"]
+
+        await eventually(is_done, "the channel has no pending posts")
 
     async def announce(self, user: str, device: str) -> list[str]:
         """Drains the push feed with `per_conversation`. Returns the IDs of the messages in a device's
@@ -608,6 +622,41 @@ async def lookups(c: Cast) -> None:
         await c.do("Admin.LookupMessage", user_id=user, **message, note="a complaint")
 
 
+async def channel(c: Cast) -> None:
+    """Eve subscribes late."""
+    news = {"group_id": c.news}
+    group = news | {"broadcast": True}
+    await c.refused("Group.CreateGroup", group=group | {"membership_events": True}, owner_id=c.ann)
+    await c.do("Group.CreateGroup", group=group, owner_id=c.ann, member_ids=[c.amy, c.bob, c.zoe])
+    for text, keeps in (("post", True), ("unkept-post", False), ("regretted-post", True)):
+        await c.send(c.ann, c.news, text, keep_history=keeps)
+        await c.do("Message.EditMessage", **c.message(c.ann, c.news, text), payload=b64("corrected"))
+    await c.cannot_send(c.bob, c.news, "not-an-admin")
+    await c.cannot_send(c.ann, c.news, "with-a-receipt", {"request_receipt": True})
+    await c.refused("Group.AddGroupMembers", **news, user_ids=[c.eve], actor_id=c.eve)
+    await c.do("Group.UpdateGroup", group=news | {"open": True, "title": "News"})
+    await c.do("Group.AddGroupMembers", **news, user_ids=[c.eve], actor_id=c.eve)
+    await c.broadcast()
+    await c.do("Group.RemoveGroupMembers", **news, user_ids=[c.amy], actor_id=c.amy)
+    await c.do("Message.DeleteMessage", **c.message(c.ann, c.news, "regretted-post"))
+    await c.send(c.ann, c.news, "illustrated-post", await c.upload(c.ann, "illustration"))
+    await c.broadcast()
+
+
+async def dropped_messages(c: Cast) -> None:
+    """Ann learns what Bob's block has dropped."""
+    await c.do("Contact.BlockUser", user_id=c.bob, blocked_id=c.ann, scope="BLOCK_SCOPE_DIRECT_AND_GROUPS")
+    for to in (c.bob, c.team):
+        await c.send(c.ann, to, "dropped-by-a-block")
+
+    async def has_arrived() -> bool:
+        entries = (await c.do("History.ListHistory", **c.talk(c.eve, c.team)))["entries"]
+        return entries[0]["message"]["message_id"] == "dropped-by-a-block"
+
+    await eventually(has_arrived, "the messages are in Bob's cell")
+    await c.do("Contact.UnblockUser", user_id=c.bob, blocked_id=c.ann)
+
+
 async def retention(c: Cast) -> None:
     for user, limits in ((c.bob, {"max_messages": 12}), (c.amy, {"max_age": f"{DAY_S}s"})):
         settings = {"history_retention": limits, "presence_visibility": "PRESENCE_VISIBILITY_CONTACTS"}
@@ -652,7 +701,7 @@ CHAPTERS = (
     *(contacts, sessions, prekeys, messages, edits, media, read_markers, push, queues, groups),
     *(second_devices, muting, disappearing, forwarding, moderation, clearing, token_claims, change_feed),
     *(reactions, message_roles, directory, resumable_uploads, lifetime_policy, lookups),
-    *(reaction_eviction, retention, request_ids, erasure),
+    *(channel, dropped_messages, reaction_eviction, retention, request_ids, erasure),
 )
 
 

@@ -70,13 +70,15 @@ def facts_of(archive: Path) -> dict[str, Any]:
 class Messenger:
     """One secured node, or two cells of one node each without TLS."""
 
-    def __init__(self, directory: Path, kind: str, *flags: str) -> None:
+    def __init__(self, directory: Path, kind: str, *flags: str, can_pause: bool = False) -> None:
+        """`can_pause`: whether `allow_background_steps` has an effect."""
         self.is_sharded = kind != "single"
         self.cells = Cells(
             directory, cells=1 + self.is_sharded, flags=[*FLAGS, *flags], auth=not self.is_sharded
         )
         self.ahead_s = dict.fromkeys(self.cells.clusters, 0)
         """How far each cell's clock is ahead."""
+        self._can_pause = can_pause
         self._channels: dict[tuple[str, int], grpc.aio.Channel] = {}
         self._metadata: record.Metadata = ()
         """The administrator's token, during `requiring_tokens`."""
@@ -100,9 +102,26 @@ class Messenger:
         ahead_s = int(time_s - time.time())  # the same for all, however long a start takes
         for cell_id in cell_ids:
             self.ahead_s[cell_id] = ahead_s
-            self.cells[cell_id].programs[1] = ["wrong_clock.py", str(self.ahead_s[cell_id])]
+            program = ["wrong_clock.py"]
+            if self._can_pause:
+                program = ["paused_expiry.py", str(self._steps_file(cell_id))]
+            self.cells[cell_id].programs[1] = [
+                *program,
+                str(ahead_s),
+            ]
             self.cells[cell_id].start(1)
         await asyncio.gather(*(self.cells[cell_id].leader() for cell_id in cell_ids))
+
+    def allow_background_steps(self, count: int | None) -> None:
+        """Limits the further `expire` commands of each cell. None lifts the limit."""
+        for file in map(self._steps_file, self.cells.clusters):
+            if count is None:
+                file.unlink(missing_ok=True)
+            else:
+                file.write_text(str(count))
+
+    def _steps_file(self, cell_id: int) -> Path:
+        return self.cells.directory / f"steps{cell_id}"
 
     async def stop(self, number: signal.Signals, *cell_ids: int) -> None:
         await self._disconnect()

@@ -41,6 +41,7 @@ USERS = ("ann", "bob", "zoë 日本", "eve")
 CROWD = [f"crowd{number}" for number in range(201)]
 JWKS = '{"keys":[{"kid":"1","kty":"OKP","crv":"Ed25519","x":"11qYAYKxCrfVS_7TyWQHOg7hcvPapiMlrwIaaPcHURo"}]}'
 HAS_AUTH = __version__ != "0.1.0"
+HAS_LEVEL_9 = Version(__version__) >= Version("1.0.0")
 LEASE_READS = ["--lease-reads"] if Version(__version__) >= Version("0.7.0") else []
 """With this flag, the logs of followers record the duration of their promises."""
 
@@ -150,10 +151,13 @@ async def _fill(nodes: _Nodes, name: str) -> list[Call]:
         assert [line async for line in client.admin.export_user(ann, note="an audit entry")]
         client_id = (await call(channel, "Client.RegisterClient", {}))["client_id"]
         repeated = list(_repeatable(users, client_id))
+        if HAS_LEVEL_9:
+            repeated += _repeatable_from_level_9(users)
         for each in repeated:
             assert "error" not in await call(channel, *each), each
     return [
         *_reads(users, lease),
+        *(_reads_from_level_9(users) if HAS_LEVEL_9 else ()),
         *repeated,
         ("Message.SendMessage", _message("id1", ann, "other", user_id=bob)),
     ]
@@ -204,6 +208,33 @@ def _repeatable(users: list[str], client_id: str) -> Iterator[Call]:
     for sequence, (method, request) in enumerate(numbered, 1):
         request_id = {"client_id": client_id, "sequence": sequence, "first_unacknowledged": 1}
         yield method, {**request, "request_id": request_id}
+
+
+def _repeatable_from_level_9(users: list[str]) -> Iterator[Call]:
+    ann, _, zoe, eve = users
+    day = "86400s"
+    writes: list[Call] = []
+    for owner in ({}, {"owner": ann}):
+        key, counter = ({"key": _b64(f"{name} of {ann}"), **owner} for name in ("session", "counter"))
+        writes += [
+            ("Kv.Put", {**key, "value": _b64("first"), "ttl": day}),
+            ("Kv.Put", {**key, "value": _b64("second"), "keep_expiry": True, "return_previous": True}),
+            ("Kv.Touch", {**key, "ttl": "172800s"}),
+            ("Kv.Increment", {**counter, "delta": -7, "ttl": day}),
+        ]
+    channel = {"group_id": f"channel of {ann}", "broadcast": True, "open": True}
+    writes += [
+        ("Group.CreateGroup", {"group": channel, "owner_id": ann, "member_ids": [zoe]}),
+        ("Contact.UploadContacts", {"user_id": eve, "updates": [{"contact": {"contact_id": ann}}]}),
+    ]
+    for number, (method, request) in enumerate(writes):
+        yield method, {**request, "request_id": {"idempotency_key": _b64(f"{ann} {number:016}")}}
+
+
+def _reads_from_level_9(users: list[str]) -> Iterator[Call]:
+    yield "Kv.Get", {"key": _b64(f"session of {users[0]}"), "owner": users[0]}
+    yield "Group.GetGroup", {"group_id": f"channel of {users[0]}"}
+    yield "Contact.FindUsers", {"user_ids": [*users, "nobody"]}
 
 
 def _reads(users: list[str], lease: int) -> Iterator[Call]:
@@ -281,6 +312,8 @@ async def _record_cluster(nodes: _Nodes, folder: Path) -> None:
     calls, facts = await _write_cluster(nodes)
     nodes.archive(folder / "cluster.tar.xz")
     recorded: dict[str, Any] = {**facts, "time": int(time.time())}
+    if HAS_LEVEL_9:
+        calls += [("Kv.ListOwnedKeys", {}), ("Admin.ListAuditEntries", {"with_deletions": True})]
     calls += [("Kv.Range", {"range": {}}), ("Lease.ListLeases", {}), ("Admin.ListAuditEntries", {})]
     nodes.start((facts["current"], facts["behind"]))
     async with nodes.client() as client, nodes.channel(await nodes.leader()) as channel:

@@ -7,7 +7,8 @@
 
 Each archive holds:
 
-    cellN/node1   a data directory after kill -9; on two cells, with waiting outbox entries
+    cellN/node1   a data directory after kill -9; on two cells, with waiting outbox entries. In `single`
+                  and `sharded`, it has work in progress (`episodes.unfinished`)
     media         the media store
     backup        a backup of the same state
     logs/cellN    the log, continued until those entries were delivered and all data had expired (`logs`)
@@ -27,6 +28,7 @@ import signal
 import sys
 import tempfile
 from collections.abc import Mapping, Sequence
+from functools import partial
 from pathlib import Path
 from typing import Any, NamedTuple
 
@@ -36,7 +38,7 @@ from kvraft.version import __version__
 from tests.cluster.support.harness import eventually
 from tests.compat.golden import chapters, logs
 from tests.compat.golden.chapters import DAY_S, Cast
-from tests.compat.golden.episodes import Run, cursors, expiring_files, imports
+from tests.compat.golden.episodes import Run, cursors, expiring_files, imports, unfinished
 from tests.compat.golden.messenger import ARCHIVES, HOLD_S, Messenger, facts_of, pack, unpack
 
 HOST = "127.3.0.1"
@@ -59,6 +61,7 @@ class Story(NamedTuple):
     """The finished runs of the episodes."""
     cursors: Mapping[str, str] = {}
     """By the tag of their cast, whose far members are in cell 1."""
+    has_unfinished_work: bool = False
 
 
 def _users(casts: list[Cast]) -> list[str]:
@@ -108,7 +111,8 @@ async def _quiet(m: Messenger) -> None:
 
 
 async def _hold(m: Messenger) -> None:
-    await m.cells.call("HoldCells", hold_id=HOLD_ID, duration={"seconds": HOLD_S})
+    if m.is_sharded:
+        await m.cells.call("HoldCells", hold_id=HOLD_ID, duration={"seconds": HOLD_S})
 
 
 async def _change_old_messages(c: Cast) -> None:
@@ -172,7 +176,9 @@ async def _tell(m: Messenger) -> Story:
         await moved.finish(m)
     for name in ("archive", "worker", "brief"):  # a flood would triple the size of the recording
         await large.do("Change.UpdateSubscription", subscription=_PAUSED | {"name": name})
-    await _run(m, large, chapters.introduce, chapters.history_quotas, chapters.full_queue, chapters.subscribe)
+    await _run(m, large, chapters.introduce, chapters.history_quotas, chapters.full_queue)
+    await unfinished.prepare(m)
+    await _run(m, large, chapters.subscribe)
     checked_s = m.time_s() + WEEK_S + DAY_S
     await _pass_time(m, checked_s)
     for cast in casts:
@@ -191,7 +197,9 @@ async def _tell(m: Messenger) -> Story:
         await _run(m, late[0], chapters.while_held)
         await _run(m, m.absent_cast, chapters.while_absent)
         await _quiet(m)
-    return Story(_users([*casts, *late, m.absent_cast]), large.users, runs=runs, cursors=advanced)
+    await unfinished.interrupt(m, partial(_hold, m))
+    users = _users([*casts, *late, m.absent_cast])
+    return Story(users, large.users, runs=runs, cursors=advanced, has_unfinished_work=True)
 
 
 async def _upgrade(m: Messenger) -> Story:
@@ -298,6 +306,7 @@ async def _record(m: Messenger, kind: str, kept: Path) -> None:
         socket = shutil.ignore_patterns("admin.sock")
         shutil.copytree(cluster.data_directory(1), kept / f"cell{cell_id}" / "node1", ignore=socket)
 
+    m.allow_background_steps(None)
     await _pass_time(m, facts["time"] + 2 * HOLD_S)
     await m.settle()
     facts["users"] = {user: await m.seen_by(user) for user in story.users}
@@ -306,6 +315,7 @@ async def _record(m: Messenger, kind: str, kept: Path) -> None:
     facts["quotas"] = (await m.call("Admin.GetQuotas", {})).get("quotas")
     facts["changes"] = await m.drain_changes()
     facts["episodes"], facts["cursors"] = story.runs, story.cursors
+    facts["unfinished"] = story.has_unfinished_work
     await _pass_time(m, m.time_s() + 400 * DAY_S)  # everything expires
     digests = [(await cluster.status(1)).state_digest for cluster in m.cells]
     await m.stop(signal.SIGKILL)
@@ -328,7 +338,7 @@ def use_own_host(m: Messenger) -> None:
 
 
 async def _archive(kind: str, directory: Path, folder: Path) -> None:
-    m, kept = Messenger(directory / "nodes", kind, expiring_files.FLAG), directory / "kept"
+    m, kept = Messenger(directory / "nodes", kind, can_pause=True), directory / "kept"
     kept.mkdir()
     use_own_host(m)
     async with m.running():

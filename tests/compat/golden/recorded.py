@@ -30,6 +30,7 @@ LEVELS = {
     "0.7.0": 6,
     "0.8.0": 7,
     "0.9.0": 8,
+    "1.0.0": 9,
 }
 """The feature level of each release's cluster when this version has opened it."""
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import json
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
@@ -20,7 +21,7 @@ JWKS = """{"keys": [
 
 
 async def tell(client: Client) -> None:
-    """Does everything once."""
+    """Does everything once that the client of 0.2.0 can."""
     await client.kv.put(b"key", b"value")
     await client.kv.batch_write([Put(b"many/%d" % number, b"x" * number) for number in range(20)])
     await client.kv.delete(b"many/7")
@@ -67,12 +68,26 @@ async def tell(client: Client) -> None:
     await client.admin.erase_user("eve")
 
 
+async def tell_of_level_9(client: Client) -> None:
+    """Follows `tell`."""
+    await client.kv.put(b"session", b"1", ttl_s=86_400)
+    await client.kv.touch(b"session", ttl_s=2 * 86_400)
+    await client.kv.increment(b"counter", ttl_s=86_400)
+    await client.kv.put(b"owned", b"1", owner="ann", ttl_s=86_400)
+    await client.groups.create("news", "ann", title="News", broadcast=True, open=True)
+    await client.messages.send("ann", group="news", text="a post", keep_history=True)
+    while (await client.groups.get("news")).pending_posts:  # noqa: ASYNC110
+        await asyncio.sleep(0.1)
+    await client.groups.add("news", ["bob"], actor_id="bob")
+
+
 async def answers(client: Client) -> str:
     """Returns, a line for each, what there is, in fields that later versions have too. Reading it changes
     nothing of that."""
     lines: list[object] = []
     async for kv in client.kv.stream_range(KeyRange()):
         lines.append([kv.key.decode(), kv.value.decode(), kv.mod_revision, kv.lease_id != 0])
+        lines += [kv.expire_time.isoformat()] if kv.expire_time else []
     for user_id in USERS:
         lines += [line async for line in client.admin.export_user(user_id)] if user_id != "eve" else []
     prekeys = await client.prekeys.count("bob")

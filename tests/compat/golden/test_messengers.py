@@ -12,7 +12,7 @@ import pytest
 from kvraft.machine import features
 from tests.cluster.support.harness import eventually
 from tests.compat.golden.chapters import ABSENT_AFTER, b64
-from tests.compat.golden.episodes import Run, cursors, expiring_files
+from tests.compat.golden.episodes import Run, cursors, expiring_files, unfinished
 from tests.compat.golden.messenger import HOLD_S, OF_NODES, Messenger, facts_of, kind_of, name_of, unpack
 from tests.compat.golden.recorded import assert_same
 from tests.compat.golden.test_releases import assert_consistent
@@ -69,6 +69,8 @@ async def assert_quotas(m: Messenger, recorded: dict[str, Any]) -> None:
 
 
 async def assert_whole(m: Messenger, facts: dict[str, Any]) -> None:
+    if facts.get("unfinished"):  # recorded from feature level 9
+        await unfinished.check(m)
     for user, seen in facts["users"].items():
         assert await m.seen_by(user) == seen, user
     if "details" in facts:  # recorded from feature level 3

@@ -27,7 +27,7 @@ from tests.compat.upgrading import finalize, finalize_unless_served
 
 BACKUPS = sorted(GOLDEN.glob("clusters/*/*.backup"))
 DEFAULT_QUOTAS = dict.fromkeys(
-    ["0.4.0", "0.5.0", "0.6.0", "0.7.0", "0.8.0", "0.9.0"], (25, 1 << 30, 1 << 30, 256 << 20)
+    ["0.4.0", "0.5.0", "0.6.0", "0.7.0", "0.8.0", "0.9.0", "1.0.0"], (25, 1 << 30, 1 << 30, 256 << 20)
 )
 """For the releases that have quotas. Finalization raises their default for history from 64 MiB."""
 
@@ -215,6 +215,7 @@ def test_backup_of_a_release_is_restored(backup: Path, tmp_path: Path) -> None:
         "Group.GetGroup",
         "Group.ListGroupMembers",
         "Group.ListUserGroups",
+        "Kv.ListOwnedKeys",
         "Message.PullMessages",
         "Message.ListDeadLetters",
         "Auth.GetAuth",

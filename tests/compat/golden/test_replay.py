@@ -22,8 +22,8 @@ TO_CELL_0 = {
         *("reaction", "reaction_erasure", "keys_changed", "directory_changed"),
     },
 }
-TO_CELL_0["0.9.0"] = TO_CELL_0["0.8.0"] = TO_CELL_0["0.7.0"] = TO_CELL_0["0.6.0"] = TO_CELL_0["0.5.0"]
-NEVER_WAITING = {version: {"log_floor"} for version in ("0.6.0", "0.7.0", "0.8.0", "0.9.0")}
+TO_CELL_0 |= dict.fromkeys(("0.6.0", "0.7.0", "0.8.0", "0.9.0", "1.0.0"), TO_CELL_0["0.5.0"])
+NEVER_WAITING = {version: {"log_floor"} for version in ("0.6.0", "0.7.0", "0.8.0", "0.9.0", "1.0.0")}
 """From 0.6.0, a held cell does not send the request to which this effect responds."""
 BOTH_WAYS = {
     *("enqueue", "keep_for_sender", "marker", "change", "joined", "left", "erased"),
@@ -32,6 +32,7 @@ BOTH_WAYS = {
 ADDED_BOTH_WAYS = {
     version: {"imported_user", "direct_import", "group_import"} for version in ("0.8.0", "0.9.0")
 }
+ADDED_BOTH_WAYS["1.0.0"] = ADDED_BOTH_WAYS["0.9.0"] | {"backfill", "channel_post", "dropped"}
 
 
 def commands_of(entry: logs.Entry) -> list[Command]:

@@ -2,7 +2,7 @@
 
 At a release, append the checksum of its archive to tests/data/chat/SHA256SUMS. An archive holds:
 
-    USER-DEVICE.sqlite   the storages of the devices, as `record.mjs` and `restored.mjs` left them
+    USER-DEVICE.sqlite   the storages of the devices, as `record.mjs` and the modules that it calls left them
     expo                 from 0.8.0: the database and the unsent file of an Expo app (`expo.mjs`)
     node1, media         the node whose queues have their waiting messages
     released.mjs         the release's SDK and MLS example, for the devices that are not upgraded; see NOTICES

@@ -3,6 +3,7 @@ import assert from "node:assert/strict";
 import { readFileSync } from "node:fs";
 import { App, directory, eventually, importCurrent, released } from "./apps.mjs";
 import * as restored from "./restored.mjs";
+import * as unencrypted from "./unencrypted.mjs";
 
 const facts = JSON.parse(readFileSync(`${directory}/facts.json`, "utf8"));
 const { written, silent, identities, views, sharedTokens = {} } = facts;
@@ -81,4 +82,5 @@ await tablet.close();
 
 await expo?.check();
 if (facts.earlierSeq) await restored.check(current, facts.earlierSeq);
+if (facts.ivy) await unencrypted.check(current, facts.ivy);
 console.log(`${apps.length} devices show ${written.length} messages`);

@@ -4,6 +4,7 @@ import { writeFileSync } from "node:fs";
 import { App, directory, eventually, released } from "./apps.mjs";
 import * as expo from "./expo.mjs";
 import * as restored from "./restored.mjs";
+import * as unencrypted from "./unencrypted.mjs";
 
 const NAMES = ["ann-phone", "ann-laptop", "bob-phone", "cyd-phone", "dan-phone"];
 const apps = await Promise.all(NAMES.map((name) => new App(name, released).open()));
@@ -112,6 +113,7 @@ for (const app of [bob, cyd, dan]) await app.close();
 
 await expo.record();
 const earlierSeq = await restored.record();
+const ivy = await unencrypted.record(released);
 
 const views = {};
 for (const app of [...apps, expo.fay]) {
@@ -122,5 +124,5 @@ for (const app of [...apps, expo.fay]) {
 const silent = { "ann-phone": ["A waiting signal"], "ann-laptop": ["A waiting signal"] };
 const sharedTokens = { "cyd-phone": pushToken.token };
 const time = Math.ceil(Date.now() / 1_000);
-const facts = { time, written: [...written, ...unsent], silent, identities, views, sharedTokens, earlierSeq };
+const facts = { time, written: [...written, ...unsent], silent, identities, views, sharedTokens, earlierSeq, ivy };
 writeFileSync(`${directory}/facts.json`, JSON.stringify(facts, undefined, 1));

@@ -1,4 +1,4 @@
-"""Ann's files that were uploaded with `media_expires_with_message`. The check runs without that setting."""
+"""Ann's files that expire with their messages. 0.9.0 recorded them with `media_expires_with_message`."""
 
 from __future__ import annotations
 
@@ -8,7 +8,6 @@ from tests.cluster.support.harness import eventually
 from tests.compat.golden.chapters import DAY_S, Cast
 from tests.compat.golden.messenger import Messenger
 
-FLAG = "--media-expires-with-message"
 KEPT = ("with-history", "with-a-ttl")
 EXPIRING = ("direct", "to-a-group", "sent-later")
 

@@ -1,4 +1,7 @@
-"""Failures with `always_count`, in the queue of Bob's phone. Its first message never fails."""
+"""Failures with `always_count`, in the queue of Bob's phone. Its first message never fails.
+
+`uncounted` has failures without that field, which count from feature level 9.
+"""
 
 from __future__ import annotations
 
@@ -35,7 +38,7 @@ async def begin(m: Messenger, c: Cast) -> None:
     await m.settle()
     await _fail(c, ATTEMPTS - 3, "dead", "direct", "to-a-group")
     await _fail(c, 3, "dead")
-    await _fail(c, 3, "direct", "uncounted", always_count=False)
+    await _fail(c, 3, "uncounted", always_count=False)
 
 
 async def finish(_: Messenger, c: Cast) -> None:

@@ -15,6 +15,7 @@ import base64
 import jwt
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 
+from kvraft.machine import features
 from tests.cluster.support.harness import eventually
 from tests.compat.golden.chapters import Cast
 from tests.compat.golden.messenger import Messenger
@@ -42,6 +43,11 @@ async def _hello(m: Messenger, c: Cast, device: str, *, login_s: int = 0, age_s:
         return connection.refusal
 
 
+def _after_removal(c: Cast) -> str:
+    """Returns the refusal of the login that a removed device had."""
+    return "SESSION_REVOKED" if c.level >= features.REVOKED_LOGINS else "DEVICE_NOT_FOUND"
+
+
 async def _await_valid_tokens(m: Messenger, c: Cast) -> None:
     """`iat` has whole seconds, so a token from the second of a restore is refused."""
 
@@ -63,7 +69,7 @@ async def begin(m: Messenger, c: Cast) -> None:
             assert_same(await _hello(m, c, device), "", f"the first hello of the {device}")
         await c.do("Session.RemoveDevice", user_id=c.bob, device_id="tablet")
         await c.do("Session.RemoveDevice", user_id=c.bob, device_id="tv", may_return=True)
-        assert_same(await _hello(m, c, "tablet"), "DEVICE_NOT_FOUND", "the hello of the removed tablet")
+        assert_same(await _hello(m, c, "tablet"), _after_removal(c), "the hello of the removed tablet")
 
 
 async def finish(_: Messenger, c: Cast) -> None:
@@ -84,7 +90,8 @@ async def check(m: Messenger, c: Cast) -> None:
             ("phone", {"age_s": _HOUR_S}, "CREDENTIALS_INVALID"),
             ("laptop", {}, "SESSION_REVOKED"),
             ("watch", {}, "SESSION_REVOKED"),
-            ("tablet", {}, "DEVICE_NOT_FOUND"),
+            ("tablet", {}, _after_removal(c)),
+            ("tablet", {"login_s": LOGINS_S["phone"]}, "DEVICE_NOT_FOUND"),
             ("tablet", {"login_s": int(m.time_s())}, ""),
             ("tv", {}, ""),
         ):
