@@ -46,7 +46,7 @@ SOURCES = (
     "sim/test_rewrites.py",
     "sim/test_unread.py",
 )
-SKIPPED = ("test_check", "test_compiled", "mutant", "bug", "safeguard", "test_cell_network")
+SKIPPED = ("test_check", "test_compiled", "mutant", "bug", "safeguard", "story_catches", "test_cell_network")
 """Tests that corrupt the state or the code on purpose, and the slow ones of the links between cells."""
 LOG_BYTES_MAX = 300_000
 LARGE = ("test_an_eviction_for_reactions_is_reported",)
