@@ -36,17 +36,20 @@ async function assertDropped(ivy) {
   assert.equal((await ivy.find("jon", "Dropped")).status, "sent");
 }
 
-/** Fills the queues of a group's members with messages that history lacks. */
+/** Fills Ivy's queue from a group, and then sends a message that misses it. History has none of them. */
 async function flood(groupId) {
   const setShare = (queueSharePercent) => call("AdminService/UpdateQuotas", { quotas: { queueSharePercent } });
+  const content = { groupId, senderId: "jon", senderDeviceId: "phone", contentType: "CONTENT_TYPE_TEXT" };
+  const sending = (messageId) => ({ message: { ...content, messageId, payload: btoa("x") } });
   await setShare(1);
   for (let first = 0; first < FLOOD; first += 100) {
-    const content = { groupId, senderId: "jon", senderDeviceId: "phone", contentType: "CONTENT_TYPE_TEXT" };
-    const requests = Array.from({ length: 100 }, (_, number) => ({
-      message: { ...content, messageId: `flood-${first + number}`, payload: btoa("x") },
-    }));
+    const requests = Array.from({ length: 100 }, (_, number) => sending(`flood-${first + number}`));
     await call("MessageService/BatchSendMessages", { requests });
   }
+  // A message that no queue has room for is refused, and not lost.
+  await call("SessionService/RegisterDevice", { userId: "kim", deviceId: "phone" });
+  await call("GroupService/AddGroupMembers", { groupId, userIds: ["kim"] });
+  await call("MessageService/SendMessage", sending("lost"));
   await setShare(25);
 }
 
