@@ -70,7 +70,7 @@ async def assert_quotas(m: Messenger, recorded: dict[str, Any]) -> None:
 
 async def assert_whole(m: Messenger, facts: dict[str, Any]) -> None:
     if facts.get("unfinished"):  # recorded from feature level 9
-        await unfinished.check(m)
+        await unfinished.await_end(m)
     for user, seen in facts["users"].items():
         assert await m.seen_by(user) == seen, user
     if "details" in facts:  # recorded from feature level 3
@@ -87,6 +87,8 @@ async def assert_whole(m: Messenger, facts: dict[str, Any]) -> None:
         await assert_absence_and_notifications_continue(m)
     for run in facts.get("episodes", ()):  # recorded from feature level 7
         await Run(*run).check(m)
+    if facts.get("unfinished"):
+        await unfinished.check(m)
     for cluster in m.cells:
         async with cluster.admin() as admin:
             await assert_consistent(admin)

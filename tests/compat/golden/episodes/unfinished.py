@@ -118,7 +118,8 @@ async def interrupt(m: Messenger, hold: Callable[[], Awaitable[None]]) -> None:
     await hold()
 
 
-async def check(m: Messenger) -> None:
+async def await_end(m: Messenger) -> None:
+    """Precedes the comparison with the recorded responses, which are from after the end."""
     c = cast_of(m)
 
     async def has_ended() -> bool:
@@ -131,6 +132,11 @@ async def check(m: Messenger) -> None:
     await eventually(has_ended, "the posts, the lease and the clearing have ended")
     await eventually(can_register, "the erasure and the removal of the backlog have ended")
     await m.settle()
+
+
+async def check(m: Messenger) -> None:
+    """Follows `await_end`."""
+    c = cast_of(m)
     left = await c.do("Kv.Range", range={}, owner=c.eve, count_only=True)
     assert_same(left["count"], "0", "the keys of the erased user")
     assert_same(await c.queued(c.amy, "worker"), [], "the queue of the removed device")
