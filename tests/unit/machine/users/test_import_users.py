@@ -257,6 +257,16 @@ def test_read_state_is_found_behind_many_live_messages(store: App, to: str) -> N
     assert store.unread("bob", of_bob(to)) == 1_001
 
 
+def test_the_search_for_a_read_time_ends_at_a_live_message(store: App) -> None:
+    store.begin()
+    store.load(GROUP, *lines(GROUP, 2), bob=0)
+    for number in range(1_010):  # more than the newest 1,000, which are read without a search
+        store.post("ada", GROUP, f"live{number}")
+    store.settle(91 * DAY_MS)  # the import's record has expired
+    store.run(GROUP, read_times=[{"user_id": "bob", "time": {"seconds": 60}}], update=True)
+    assert store.unread("bob", GROUP) == 1_010
+
+
 def test_read_state_is_exact_behind_more_live_messages_than_a_search_passes(
     store: App, monkeypatch: pytest.MonkeyPatch
 ) -> None:
