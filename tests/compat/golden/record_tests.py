@@ -32,9 +32,11 @@ SOURCES = (
     "unit/machine",
     "unit/node/disk/test_erasures.py",
     "sim/test_absence.py",
+    "sim/test_address_books.py",
     "sim/test_cell_*.py",
     "sim/test_change_feed.py",
     "sim/test_history_views.py",
+    "sim/test_job_queues.py",
     "sim/test_message_lifetimes.py",
     "sim/test_moves.py",
     "sim/test_notifications.py",
@@ -44,7 +46,7 @@ SOURCES = (
     "sim/test_rewrites.py",
     "sim/test_unread.py",
 )
-SKIPPED = ("test_check", "test_compiled", "mutant", "bug", "safeguard", "test_cell_network")
+SKIPPED = ("test_check", "test_compiled", "mutant", "bug", "safeguard", "story_catches", "test_cell_network")
 """Tests that corrupt the state or the code on purpose, and the slow ones of the links between cells."""
 LOG_BYTES_MAX = 300_000
 LARGE = ("test_an_eviction_for_reactions_is_reported",)
