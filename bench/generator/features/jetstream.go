@@ -3,9 +3,11 @@ package main
 import (
 	"bytes"
 	"context"
+	"errors"
 	"io"
 	"slices"
 	"sync"
+	"time"
 
 	"github.com/nats-io/nats.go/jetstream"
 
@@ -93,7 +95,13 @@ func (j jetStream) upload(user, id string, content []byte) int {
 }
 
 func (j jetStream) download(user, id string) int {
-	file := must(j.files().Get(ctx, user+"/"+id))
+	file, err := j.files().Get(ctx, user+"/"+id)
+	// Any replica may answer, also one that does not have the newest object yet.
+	for attempt := 0; errors.Is(err, jetstream.ErrObjectNotFound) && attempt < 500; attempt++ {
+		time.Sleep(10 * time.Millisecond)
+		file, err = j.files().Get(ctx, user+"/"+id)
+	}
+	check(err)
 	defer file.Close()
 	return int(must(io.Copy(io.Discard, file)))
 }
