@@ -106,7 +106,7 @@ class Safari {
       gateway: OPTIONS.url,
       location: { search: "?user=bob" },
       fetch: () => ({ text: () => this.token, json: () => ({ token: this.token }) }),
-      tokenOf: () => this.token,
+      tokenOf: async () => this.token,
       navigator: { locks: { request: (_, action) => action() } },
       addEventListener: (name, listener) => Object.assign(this.#listeners, { [name]: listener }),
       registration: {
