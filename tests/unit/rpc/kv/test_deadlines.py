@@ -5,8 +5,10 @@ from __future__ import annotations
 import pytest
 
 from kvraft.api.errors import no_space_to_commit
+from kvraft.machine import keys
 from kvraft.rpc.core import token_clock
 from kvraft.rpc.kv import deadlines
+from kvraft.storage.state import FIRST_GENERATION, open_state
 from kvraft.v1 import common_pb2, kv_pb2, pipeline_pb2
 from tests.unit.rpc.conftest import Failed
 
@@ -138,6 +140,21 @@ def test_a_long_count_omits_expired_keys_that_are_still_stored(service, node, ow
         range={"prefix": b"k"}, count_only=True, owner=owner, consistency=common_pb2.CONSISTENCY_STALE
     )
     assert service.call(service.kv.Range, request).count == 300 - expired
+
+
+def test_the_search_for_timers_gives_up_among_many_deleted_ones(tmp_path):
+    state = open_state(tmp_path, FIRST_GENERATION)
+    timers = [keys.timer_key(keys.BACKGROUND + 1 + at, keys.KEY_TIMER, keys.KV + b"k") for at in range(2_000)]
+    for timer in timers:
+        state.put(timer, b"", None)
+    state.mark_applied(1, 1)
+    state.flush_now()  # only a stored row leaves a tombstone
+    for timer in timers[1:]:
+        state.delete(timer, b"")
+    everything = keys.kv_range(b"", b"")
+    assert deadlines.count_expiring(state, *everything, -1, 100) == 1
+    assert deadlines.count_expiring(state, *everything, -1, 2_000) is None
+    state.close()
 
 
 def test_a_listing_without_values_has_the_deadline(service, node):
