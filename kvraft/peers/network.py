@@ -26,6 +26,7 @@ from kvraft.peers import append_frames, convert, snapshots
 from kvraft.peers.channels import APPEND_ENTRIES_PATH, channel
 from kvraft.peers.streams import REMOVED, InboundStreams, OutboundStream
 from kvraft.peers.tls_mismatch import TlsMismatch
+from kvraft.process.tasks import cancel_and_wait
 from kvraft.raft.configuration import Configuration
 from kvraft.raft.events import Unreachable
 from kvraft.raft.messages import (
@@ -161,9 +162,7 @@ class PeerNetwork:
 
     async def close(self) -> None:
         """Ends every stream and connection."""
-        for task in self._tasks:
-            task.cancel()
-        await asyncio.gather(*self._tasks, return_exceptions=True)
+        await cancel_and_wait(*self._tasks)
         for link in self._links.values():
             await link.close()
         self._snapshot_reader.shutdown()

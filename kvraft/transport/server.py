@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import contextlib
 import socket
 from collections.abc import Iterable, Mapping, Sequence
 from functools import partial
@@ -13,6 +12,7 @@ from typing import Any, cast
 import grpc
 import structlog
 
+from kvraft.process.tasks import until_set
 from kvraft.transport import listeners
 from kvraft.transport.interfaces import BatchingServer, PemSource, UnaryHandler
 from kvraft.transport.limits import Limits
@@ -104,9 +104,7 @@ class Server(BatchingServer):
         if grace:
             for connection in list(self._connections):
                 connection.shut_down()
-            with contextlib.suppress(TimeoutError):
-                async with asyncio.timeout(grace):
-                    await self._has_no_connections.wait()
+            await until_set(self._has_no_connections, grace)
         for connection in list(self._connections):
             connection.flush()
             connection.abort("the server is stopping")
