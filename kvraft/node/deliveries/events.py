@@ -6,7 +6,6 @@ from dataclasses import dataclass
 
 from kvraft.api.errors import RequestError
 from kvraft.api.reasons import Reason
-from kvraft.v1 import message_pb2
 
 
 @dataclass(frozen=True, slots=True)
@@ -29,10 +28,6 @@ class Delivered:
     encoded: bytes
     """The `Delivery`."""
     size_bytes: int
-
-    @property
-    def delivery(self) -> message_pb2.Delivery:
-        return message_pb2.Delivery.FromString(self.encoded)
 
 
 @dataclass

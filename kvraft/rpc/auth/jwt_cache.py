@@ -117,5 +117,5 @@ class JwtCache:
             pace=self._paces.setdefault((claims.user_id, rate), Pace(rate)) if rate else None,
             key=claims.key,
             quota=self._quota,
-            login_ms=claims.claimed_login_ms,
+            login_ms=claims.login_ms,
         )

@@ -55,12 +55,11 @@ class Claims(NamedTuple):
 
     user_id: str
     device_id: str
-    login_ms: int
     issue_ms: int
     expire_ms: int
     key: TrustedKey
-    claimed_login_ms: int
-    """The login time claim, or 0. Without one, `login_ms` is the issue time."""
+    login_ms: int
+    """The login time claim, or 0."""
 
 
 class _IssuerKeys:
@@ -144,7 +143,7 @@ class JwtVerifier:
                 raise InvalidTokenError("the token's user ID starts with the prefix of another issuer")
             _check_required_claims(claims, trusted.issuer)
             login_ms = _login_ms(claims, trusted.issuer.login_time_claim)
-            return Claims(user_id, device_id, login_ms or issue_ms, issue_ms, expire_ms, trusted, login_ms)
+            return Claims(user_id, device_id, issue_ms, expire_ms, trusted, login_ms)
         raise InvalidTokenError("the token's signature is invalid")
 
     def _candidates(self, header: dict[str, Any], issuer: object) -> list[TrustedKey]:

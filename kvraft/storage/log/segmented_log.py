@@ -218,11 +218,6 @@ class SegmentedLog:
     def is_tidy(self) -> bool:
         return self._spares.is_tidy
 
-    @property
-    def spare_failure(self) -> OSError | None:
-        """The error of the last background preallocation or deletion, if it failed. It is retried."""
-        return self._spares.failure
-
     def append(self, write: LogWrite) -> None:
         """See `LogStorage.append`."""
         if self._failure is not None:

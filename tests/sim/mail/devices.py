@@ -337,7 +337,8 @@ class _Connection:
         match event:
             case Attached():
                 events["device attached"] += 1
-            case Delivered(delivery=delivery):
+            case Delivered(encoded=encoded):
+                delivery = message_pb2.Delivery.FromString(encoded)
                 again = delivery.seq in self._refused
                 receiver.give(self._stint, self._asked, delivery, is_again=again)
                 self._due.append(delivery.seq)

@@ -505,11 +505,11 @@ def test_failed_segment_deletion_is_retried_later(
         patch.setattr("kvraft.storage.log.preallocation.fsync_directory", fail_once)
         log.compact(base_index)
         log._spares.wait()
-    assert log.spare_failure is not None
+    assert log._spares.failure is not None
     for index in range(13, 21):  # takes the spare and wants another one
         log.append(write(index, index, data=b"x" * 1000))
         log._spares.wait()
-    assert log.spare_failure is None
+    assert log._spares.failure is None
     assert not [path for path in retired if path.exists()]
     log.close()
 

@@ -197,17 +197,17 @@ def test_full_disk_fails_an_append_only_when_it_needs_a_new_segment(
     index = 0
     with monkeypatch.context() as patch:
         patch.setattr(os, "posix_fallocate", failing(errno.ENOSPC))
-        while log.spare_failure is None:  # past the middle of the segment a spare is tried
+        while log._spares.failure is None:  # past the middle of the segment a spare is tried
             index += 1
             log.append(write(index, index))
             log._spares.wait()
-        assert log.spare_failure.errno == errno.ENOSPC
+        assert log._spares.failure.errno == errno.ENOSPC
         assert sorted(path.name for path in tmp_path.iterdir()) == [segments(tmp_path)[0].name]
     while len(segments(tmp_path)) < 2:  # space has come back: it is tried again before the end
         index += 1
         log.append(write(index, index))
     log._spares.wait()
-    assert log.spare_failure is None
+    assert log._spares.failure is None
     monkeypatch.setattr(os, "posix_fallocate", failing(errno.ENOSPC))
     appended = index
     with pytest.raises(ExhaustedError, match="No space left"):  # noqa: PT012 - which append it is depends on the size of a segment
@@ -253,6 +253,6 @@ def test_failed_spare_segment_is_retried_automatically(
     log._spares.prepare()
     assert made.wait(PATIENCE_S)
     log._spares.wait()
-    assert log.spare_failure is None
+    assert log._spares.failure is None
     assert (tmp_path / "spare.tmp").stat().st_size == SEGMENT_BYTES
     log.close()

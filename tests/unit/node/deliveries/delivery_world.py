@@ -136,6 +136,10 @@ class World:
         return receiver
 
 
+def delivery_of(event: Delivered) -> message_pb2.Delivery:
+    return message_pb2.Delivery.FromString(event.encoded)
+
+
 class Receiver:
     """A stream with attachments."""
 
@@ -179,10 +183,10 @@ class Receiver:
 
     def seqs(self) -> list[int]:
         """The numbers of the messages that come now."""
-        return [event.delivery.seq for event in self.take() if isinstance(event, Delivered)]
+        return [delivery_of(event).seq for event in self.take() if isinstance(event, Delivered)]
 
     def deliveries(self) -> list[message_pb2.Delivery]:
-        return [event.delivery for event in self.take() if isinstance(event, Delivered)]
+        return [delivery_of(event) for event in self.take() if isinstance(event, Delivered)]
 
     def ends(self) -> list[str | None]:
         """Why attachments ended."""

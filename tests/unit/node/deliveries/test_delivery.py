@@ -21,6 +21,7 @@ from tests.unit.node.deliveries.delivery_world import (
     QueueEmpty,
     Receiver,
     World,
+    delivery_of,
 )
 
 LAPTOP = ("bob", "laptop")
@@ -41,7 +42,7 @@ def test_backlog_is_delivered_in_order_before_new_messages(world: World) -> None
     first, *rest = bob.take()
     assert isinstance(first, Attached)
     assert (first.ack_floor, first.next_seq, first.device_revision) == (0, 4, 1)
-    assert [event.delivery.seq for event in rest if isinstance(event, Delivered)] == [1, 2, 3]
+    assert [delivery_of(event).seq for event in rest if isinstance(event, Delivered)] == [1, 2, 3]
     world.send(2)
     assert bob.seqs() == [4, 5]
 
@@ -612,7 +613,7 @@ def test_attachments_of_a_stream_take_turns(world: World) -> None:
     assert sorted(order) == [1] * 20 + [2] * 20
     assert order != sorted(order)
     for number in (1, 2):
-        mine = [event.delivery.seq for event in events if event.attachment_id == number]
+        mine = [delivery_of(event).seq for event in events if event.attachment_id == number]
         assert mine == list(range(1, 21))
 
 
@@ -636,7 +637,7 @@ def test_ephemeral_messages_go_to_attached_devices(world: World) -> None:
     assert world.hub.hand_over(typing, [BOB, LAPTOP]) == 1
     (event,) = bob.take()
     assert isinstance(event, Delivered)
-    assert (event.delivery.seq, event.delivery.message.message_id) == (0, "t")
+    assert (delivery_of(event).seq, delivery_of(event).message.message_id) == (0, "t")
     assert world.queue().next_seq == 1
 
 

@@ -18,6 +18,7 @@ from tests.unit.node.deliveries.delivery_world import (
     QueueEmpty,
     Receiver,
     World,
+    delivery_of,
 )
 
 DEVICES = (("bob", "phone"), ("bob", "laptop"), ("carol", "phone"))
@@ -65,7 +66,7 @@ class Device:
                     self.unacknowledged, self.refused = set(), set()
                     self.empty_seq = event.next_seq - 1
                 case Delivered():
-                    self._delivered(event.delivery)
+                    self._delivered(delivery_of(event))
                 case AckConfirmed():
                     self.floor = max(self.floor, event.ack_floor)
                     self.confirmed |= set(event.seqs)

@@ -6,7 +6,14 @@ import pytest
 
 from kvraft.machine.machine import Machine
 from kvraft.machine.restored_state import begin_anew
-from tests.unit.node.deliveries.delivery_world import AckConfirmed, Attached, Delivered, QueueEmpty, World
+from tests.unit.node.deliveries.delivery_world import (
+    AckConfirmed,
+    Attached,
+    Delivered,
+    QueueEmpty,
+    World,
+    delivery_of,
+)
 
 RESTORED = 1_700_000_000_000_000
 
@@ -31,7 +38,7 @@ def test_an_old_cursor_acknowledges_only_restored_messages(world: World) -> None
     world.commit()
     confirmed, delivered, empty = bob.take()
     assert (confirmed, empty) == (AckConfirmed(1, RESTORED, ()), QueueEmpty(1))
-    assert (delivered.delivery.seq, world.queue().live) == (RESTORED + 1, 1)
+    assert (delivery_of(delivered).seq, world.queue().live) == (RESTORED + 1, 1)
 
 
 def test_acknowledgements_on_both_sides_of_the_gap_are_confirmed_again(world: World) -> None:

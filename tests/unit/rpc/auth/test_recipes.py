@@ -79,7 +79,8 @@ def judge(tmp_path_factory: pytest.TempPathFactory):
         def verify(claims: dict) -> int | str:
             try:
                 token = signed(key, algorithm="RS256", iss=name, **claims)
-                return verifier.verify(token, NOW_S * 1_000).login_ms // 1_000
+                verified = verifier.verify(token, NOW_S * 1_000)
+                return (verified.login_ms or verified.issue_ms) // 1_000
             except InvalidTokenError as error:
                 return str(error)
 
