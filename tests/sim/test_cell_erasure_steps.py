@@ -6,8 +6,10 @@ import asyncio
 
 import pytest
 
+from kvraft.api.reasons import Reason
 from kvraft.api.shards import shard_of
 from kvraft.internal.v1.cell_pb2 import CellCommand
+from kvraft.internal.v1.command_pb2 import Command
 from kvraft.machine import machine, work
 from kvraft.machine.cells import directory, erasure_notices
 from kvraft.machine.users.core import erasing, group_rows, keys
@@ -83,6 +85,46 @@ async def with_a_restore(site: ThreeCells) -> None:
 
 @pytest.mark.parametrize("story", [with_a_failover_and_a_move, with_a_restore])
 def test_an_erasure_completes(story) -> None:
+    on_three_cells(story)
+
+
+def test_a_group_in_another_cell_refuses_a_member_whose_erasure_has_not_reached_it(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    def post(name: str, sender_id: str = GONE) -> dict:
+        return {
+            "message": {"message_id": name, "sender_id": sender_id, "group_id": "last", "content_type": 1}
+        }
+
+    async def story(site: ThreeCells) -> None:
+        await site.move("last", 2)
+        for name in (*(f"earlier{number}" for number in range(40)), "last"):
+            await site.apply(
+                0, create_group={"group": {"group_id": name}, "owner_id": GONE, "member_ids": [PEER]}
+            )
+        await site.apply(0, send_message=post("own"))
+        await site.apply(0, send_message=post("other", PEER))
+        await asyncio.sleep(1)
+        with monkeypatch.context() as patch:
+            patch.setattr(work, "BACKGROUND_WORK_MAX", -1)  # the erasure stays where its first command ends
+            await site.apply(0, erase_user={"user_id": GONE})
+            await asyncio.sleep(0.2)
+            assert GONE in group_rows.member_ids(site.node(2).state, "last")
+            group = {"group_id": "last"}
+            for command in (
+                {"send_message": post("late")},
+                {"edit_message": group | {"message_id": "own", "sender_id": GONE, "payload": b"new"}},
+                {"delete_message": group | {"message_id": "other", "sender_id": PEER, "actor_id": GONE}},
+                {"remove_group_members": group | {"user_ids": [PEER], "actor_id": GONE}},
+            ):
+                answer = await site.write(0, Command(user_data=command))
+                assert not succeeded(answer), command
+                assert answer.result.reason is Reason.NOT_MEMBER
+        await asyncio.sleep(30)
+        await site.apply(0, register_device={"user_id": GONE, "device_id": "phone"})
+        await site.apply(0, add_group_members={"group_id": "last", "user_ids": [GONE]})
+        await site.apply(0, send_message=post("of the next owner"))
+
     on_three_cells(story)
 
 

@@ -12,4 +12,5 @@ cdef bytes _key(str user_id)
 cpdef bint rights_changed(state, caller) except -1
 cpdef revision_of(state, str user_id)
 cpdef suspension_end_ms(state, str user_id, clock_ms)
+cpdef bint is_erased_member(state, str user_id, join_revision) except -1
 cpdef bint is_erased_since(state, str user_id, accept_ms, revision) except -1

@@ -196,6 +196,17 @@ def is_erased_since(state: StateReader, user_id: str, accept_ms: int, revision: 
     return accept_ms < stored.erased_through_ms or (accept_ms, revision) < _erasure(stored)
 
 
+def is_erased_member(state: StateReader, user_id: str, join_revision: int) -> bool:
+    """Returns whether a group lists a member only because their erasure has yet to reach it. Neither the
+    hidden user nor `erased_through_ms` exists below feature level 9."""
+    if (row := state.get(_key(user_id))) is None:
+        return False
+    stored = row_pb2.RevocationRow.FromString(row)
+    if stored.erased_through_ms and join_revision < stored.erase_revision:
+        return True
+    return state.get(keys.erasing_key(keys.user_key(user_id))) is not None
+
+
 def was_erased(state: StateReader, user_id: str) -> bool:
     """Returns whether an ID has been erased, even if it has a new owner."""
     return is_erased_since(state, user_id, 0, 0)

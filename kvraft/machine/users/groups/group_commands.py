@@ -16,6 +16,7 @@ from kvraft.machine import features, work
 from kvraft.machine.caller import END_USER
 from kvraft.machine.results import Failed
 from kvraft.machine.users.accounts import settings
+from kvraft.machine.users.auth import revocations
 from kvraft.machine.users.core import channel_rows, group_rows
 from kvraft.machine.users.core.group_rows import ADMIN, MEMBER, OWNER
 from kvraft.machine.users.core.registry import Steps, command
@@ -287,7 +288,7 @@ def _permitted(
         return Failed(Reason.GROUP_NOT_FOUND, name=group_id)
     if actor_id:
         actor = group_rows.member(space.state, group_id, actor_id)
-        if actor is None:
+        if actor is None or revocations.is_erased_member(space.state, actor_id, actor.join_revision):
             return Failed(Reason.NOT_MEMBER, name=actor_id)
         if actor.role < min_role:
             return Failed(Reason.NOT_ADMIN, name=actor_id)

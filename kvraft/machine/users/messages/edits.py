@@ -269,7 +269,7 @@ def _deletion_refusal(state: StateReader, request: message_pb2.DeleteMessageRequ
     if state.get(keys.group_key(group_id)) is None:
         return Failed(Reason.GROUP_NOT_FOUND, name=group_id)
     actor = group_rows.member(state, group_id, actor_id)
-    if actor is None:
+    if actor is None or revocations.is_erased_member(state, actor_id, actor.join_revision):
         return Failed(Reason.NOT_MEMBER, name=actor_id)
     if actor_id != request.sender_id and actor.role < group_rows.ADMIN:
         return Failed(Reason.NOT_ADMIN, name=actor_id)

@@ -11,6 +11,7 @@ from kvraft.api.reasons import Reason
 from kvraft.machine.plain import Outgoing, Recipient
 from kvraft.machine.results import Failed
 from kvraft.machine.users.accounts import blocks, fanout
+from kvraft.machine.users.auth import revocations
 from kvraft.machine.users.core import group_rows, keys
 from kvraft.machine.users.core.rows import devices_and_blocks
 from kvraft.machine.work import RECIPIENT_WORK
@@ -40,9 +41,8 @@ def recipients(
 
 def _is_member(state: StateReader, group_id: str, user_id: str) -> bool:
     """Returns whether a group lists a user, and not only because their erasure has yet to reach it."""
-    if state.get(keys.member_key(group_id, user_id)) is None:
-        return False
-    return state.get(keys.erasing_key(keys.user_key(user_id))) is None
+    joined = group_rows.join_revision(state, group_id, user_id)
+    return joined is not None and not revocations.is_erased_member(state, user_id, joined)
 
 
 def estimate(state: StateReader, group_id: str) -> int:
