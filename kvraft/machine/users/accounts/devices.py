@@ -175,7 +175,10 @@ def _connect(
     if request.login_time_ms and (found := find_user(space.state, user_id)) is not None:
         stored = find_device(found[0], device_id)
         if stored is not None and stored.login_time.ToMilliseconds() != request.login_time_ms:
-            stored.login_time.FromMilliseconds(request.login_time_ms)
+            if space.level >= features.REVOKED_LOGINS:
+                _note_login(found[0], stored, request.login_time_ms, is_renamed=False)
+            else:
+                stored.login_time.FromMilliseconds(request.login_time_ms)
             put_user(space, user_id, *found)
     return user_data_pb2.ConnectDeviceResult(session=opened.session)
 

@@ -132,7 +132,7 @@ def test_the_record_keeps_the_latest_removals(store):
 
 
 @pytest.mark.parametrize("is_removed", [False, True])
-def test_a_logout_revokes_the_latest_login_of_that_device_only(is_removed):
+def test_a_logout_revokes_the_logins_of_that_device_only(is_removed):
     store = Store()
     for device_id, login_ms in (("phone", 1_000), ("phone", 2_000), ("phone", 0), ("laptop", 3_000)):
         assert hello(store, token(START_MS, login_ms), 0, device_id)
@@ -143,7 +143,7 @@ def test_a_logout_revokes_the_latest_login_of_that_device_only(is_removed):
     store.now_ms += calendar_time.RETENTION_MS + 1
     store.apply(command_pb2.Command(expire={"term": TERM, "user_data": True}))
     record = revocations.find(store.state, "cynthia")
-    assert (record.stolen_logins_ms, record.refresh_time_ms) == ([2_000], START_MS)
+    assert (record.stolen_logins_ms, record.refresh_time_ms) == ([1_000, 2_000], START_MS)
 
 
 def test_a_login_stays_revoked_when_later_logouts_push_it_out_of_the_record():
@@ -161,3 +161,11 @@ def test_level_8_revokes_no_login_by_default(logout):
     assert hello(store, token(START_MS, 1_000))
     assert store.run(**{logout: PHONE})
     assert not revocations.find(store.state, "cynthia").refresh_time_ms
+
+
+def test_a_removal_revokes_the_login_that_a_later_connection_has_replaced():
+    store, logins_ms = Store(), [START_MS - 2_000, START_MS - 1_000]
+    for login_ms in logins_ms:
+        assert hello(store, token(START_MS, login_ms))
+    assert store.run(remove_device=PHONE)
+    assert revocations.find(store.state, "cynthia").stolen_logins_ms == logins_ms
