@@ -211,6 +211,8 @@ DEPARTURE_TITLES = 9
 """The event of a member's departure has the group's title."""
 DEPARTURES_IN_FLIGHT = 9
 """A user whose departure from a group has not reached them yet keeps seeing the earlier edits."""
+PENDING_READS = 9
+"""An unread count omits a pending message that is gone, and one that was read before a restore."""
 BUDGETS = 9
 """Work counts the bytes that a command removes or replaces, and large deletions take several commands."""
 JOB_QUEUES = 9

@@ -196,6 +196,46 @@ async def test_a_second_restore_does_not_repeat_the_retry_of_a_lost_post(chat: S
     assert chat.received(BOB) == ["brief"]
 
 
+async def restore_an_unfinished_retry(chat: Story, *, keep_history: bool) -> None:
+    """The second backup has the retry of a lost post, which has not reached Bob yet."""
+    backup = await chat.back_up(0)
+    await chat.send(ANN, "team", "post", keep_history=keep_history)
+    await channels.delivered(chat.world)
+    await chat.roll_back(0, backup)
+    with no_timers():
+        await chat.send(ANN, "team", "post", keep_history=keep_history)
+        await chat.roll_back(0, rollbacks.back_up(chat.world, 0))
+
+
+async def lose_a_resumed_post(chat: Story, *, keep_history: bool) -> None:
+    """A post reaches Bob only after a restore. The second restore is of an older backup, which lacks it."""
+    older = await chat.back_up(0)
+    with no_timers():
+        await chat.send(ANN, "team", "post", keep_history=keep_history)
+        await chat.roll_back(0, rollbacks.back_up(chat.world, 0))
+    await channels.delivered(chat.world)
+    await chat.roll_back(0, older)
+    await chat.send(ANN, "team", "post", keep_history=keep_history)
+
+
+@pytest.mark.parametrize("keep_history", [False, True])
+@pytest.mark.parametrize("restore_twice", [restore_an_unfinished_retry, lose_a_resumed_post])
+def test_two_restores_do_not_repeat_a_post(restore_twice, keep_history: bool) -> None:
+    async def steps(chat: Story) -> None:
+        await create(chat, [BOB])
+        await chat.post(ANN, "earlier")
+        await channels.delivered(chat.world)
+        await restore_twice(chat, keep_history=keep_history)
+        await channels.delivered(chat.world)
+        assert chat.received(BOB) == ["earlier", "post"]
+        assert await chat.team_history(BOB) == (["earlier", "post"] if keep_history else ["earlier"])
+        await chat.site.apply(0, delete_message={"sender_id": ANN, "group_id": "team", "message_id": "post"})
+        await channels.delivered(chat.world)
+        assert chat.received(BOB) == ["earlier"]
+
+    story(steps)()
+
+
 @story
 async def test_a_subscriber_keeps_the_revision_of_the_last_broadcast_for_30_days(chat: Story) -> None:
     async def rows_after(days: int) -> int:
@@ -267,6 +307,67 @@ async def test_a_post_that_is_repeated_during_a_backup_counts_as_unread_once(cha
     await resume_during_a_backup(chat, is_repeated=True)
     request = message_pb2.MarkReadRequest(user_id=BOB, group_id="team", through_revision=1)
     assert (await chat.client.write(request)).unread_count == 2
+    await chat.settle()
+
+
+async def post_during_a_backup(chat: Story, *, is_channel: bool = True) -> None:
+    """Bob has the post "applied", and "pending" as a pending effect."""
+    await (create(chat, [BOB]) if is_channel else chat.create_team())
+    await chat.post(ANN, "applied")
+    await channels.delivered(chat.world)
+    await chat.hold()
+    await chat.post(ANN, "pending")
+    await deliver_urgently(chat)
+
+
+async def mark_read(chat: Story, through_revision: int = 1) -> int:
+    """Returns Bob's unread count in the response. No receipt gives the group a copy of the marker."""
+    request = message_pb2.MarkReadRequest(
+        user_id=BOB, group_id="team", through_revision=through_revision, suppress_receipt=True
+    )
+    return (await chat.client.write(request)).unread_count
+
+
+@pytest.mark.parametrize("is_channel", [False, True])
+def test_a_post_that_was_read_during_a_backup_stays_read_after_its_restore(is_channel: bool) -> None:
+    async def steps(chat: Story) -> None:
+        await post_during_a_backup(chat, is_channel=is_channel)
+        assert await mark_read(chat, 1 << 60) == 0
+        backup = rollbacks.back_up(chat.world, 1)
+        await chat.settle()
+        await chat.post(ANN, "unread")
+        await channels.delivered(chat.world)
+        await chat.roll_back(1, backup)
+        assert await chat.team_history(BOB) == ["applied", "pending", "unread"]
+        assert await chat.unread(BOB) == [await mark_read(chat)] == [1]
+
+    story(steps)()
+
+
+@pytest.mark.parametrize("is_channel", [False, True])
+def test_a_pending_post_that_a_restore_has_lost_is_not_unread(is_channel: bool) -> None:
+    async def steps(chat: Story) -> None:
+        await post_during_a_backup(chat, is_channel=is_channel)
+        backup = rollbacks.back_up(chat.world, 0)
+        await chat.post(ANN, "lost")
+        await deliver_urgently(chat)
+        rollbacks.destroy(chat.world, 0)
+        rollbacks.restore(chat.world, 0, backup)
+        await asyncio.sleep(8)
+        chat.client.reconnect()
+        assert len(pending_effects.of_user(chat.state_of(BOB), BOB)) == 2
+        assert await chat.unread(BOB) == [await mark_read(chat)] == [2]
+        await rollbacks.rejoined(chat.world, 0)
+
+    story(steps)()
+
+
+@story
+async def test_a_pending_post_that_was_deleted_is_not_unread(chat: Story) -> None:
+    await post_during_a_backup(chat)
+    await chat.site.apply(0, delete_message={"sender_id": ANN, "group_id": "team", "message_id": "pending"})
+    await deliver_urgently(chat)
+    assert await chat.unread(BOB) == [await mark_read(chat)] == [1]
     await chat.settle()
 
 

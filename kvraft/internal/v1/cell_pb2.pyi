@@ -207,14 +207,16 @@ class Reference(_message.Message):
         through_ms: int
         def __init__(self, owner_id: _Optional[str] = ..., is_group: _Optional[bool] = ..., user_id: _Optional[str] = ..., through_ms: _Optional[int] = ...) -> None: ...
     class Member(_message.Message):
-        __slots__ = ("group_id", "user_id", "listed_revision")
+        __slots__ = ("group_id", "user_id", "listed_revision", "read_revision")
         GROUP_ID_FIELD_NUMBER: _ClassVar[int]
         USER_ID_FIELD_NUMBER: _ClassVar[int]
         LISTED_REVISION_FIELD_NUMBER: _ClassVar[int]
+        READ_REVISION_FIELD_NUMBER: _ClassVar[int]
         group_id: str
         user_id: str
         listed_revision: int
-        def __init__(self, group_id: _Optional[str] = ..., user_id: _Optional[str] = ..., listed_revision: _Optional[int] = ...) -> None: ...
+        read_revision: int
+        def __init__(self, group_id: _Optional[str] = ..., user_id: _Optional[str] = ..., listed_revision: _Optional[int] = ..., read_revision: _Optional[int] = ...) -> None: ...
     class Direct(_message.Message):
         __slots__ = ("user_id", "peer_id", "read_revision")
         USER_ID_FIELD_NUMBER: _ClassVar[int]

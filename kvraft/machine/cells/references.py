@@ -174,12 +174,14 @@ def _compare_member(state: StateReader, reference: Reference.Member, shard: int)
         or not placement.is_unrepaired(placement.restore_row(state, shard))
     ):
         return None
-    subject = f"user {user_id}"
+    subject, view = f"user {user_id}", history_rows.group_view(user_id, group_id)
     if repairs.lacks_entries(state, user_id, group_id, joined):
+        repair.member.read_revision = history_rows.decode_thread(
+            state.get(view.thread()) or b""
+        ).read_revision
         return Difference(
             VIEWS, Finding(COUNTER_LAW, subject, f"has lost history of group {group_id!r}"), repair
         )
-    view = history_rows.group_view(user_id, group_id)
     if marker := _lost_marker(state, view, view.log()):
         detail = f"has lost the read marker {marker} for group {group_id!r}"
         return Difference(MARKERS, Finding(COUNTER_LAW, subject, detail), repair)

@@ -73,11 +73,8 @@ def receive(space: UserSpace, entry: Delivery, effect: Posted, arrival_revision:
     message = effect.message
     if message is not None and effect.kind in ("enqueue", "keep_for_sender", "channel_post"):
         is_send = message.content_type != CONTENT_TYPE_EVENT and not message.has_receipt
-        # A restored channel repeats posts that were never lost. Their records would displace the others.
-        is_resumed = effect.kind == "channel_post" and effect.revision < outbox.restore_revision(entry.seq)
         if (
             is_send
-            and not is_resumed
             and space.level >= features.CELL_RESTORE
             and (earlier := _record(space, entry, effect, message))
         ):
@@ -91,24 +88,39 @@ def _record(space: UserSpace, entry: Delivery, effect: Posted, message: Outgoing
     recent_key = binary.joined(prefix, _RECENT)
     previous = space.get(recent_key)
     recent, digests, earlier = previous or b"", _digests(effect, message), {}
+    added, restored = b"", outbox.restore_revision(entry.seq)
+    for digest in digests.values():
+        added = binary.numbered(added, binary.numbered(digest, b"", effect.revision), effect.clock_ms)
+    # A restored channel resumes posts from before the restore. Such a post may itself be a retry.
+    is_resumed = effect.kind == "channel_post" and effect.revision < restored
     # The source was restored. Its records from before that move to the lost row, which keeps them for the
     # whole deduplication window.
-    if 0 < (restored := outbox.restore_revision(entry.seq)) <= effect.revision:
+    if is_resumed or 0 < restored <= effect.revision:
         stored = space.get(prefix + _LOST)
         lost = stored or b""
         if recent and binary.number_at(recent, _REVISION_AT) < restored:
             lost, recent = lost + recent, b""
         lost = _trimmed(lost, effect.clock_ms - REMEMBERED_MS, 2 * RECORDS_MAX)
-        _store(space, prefix + _LOST, lost, stored)
         known = lost + recent  # a sender's copy can overtake earlier entries
+        before = min(restored, effect.revision)
         for owner_id, digest in digests.items():
             at = known.rfind(digest)
-            if at >= 0 and not at % _RECORD_BYTES and binary.number_at(known, at + _REVISION_AT) < restored:
+            if at >= 0 and not at % _RECORD_BYTES and binary.number_at(known, at + _REVISION_AT) < before:
                 earlier[owner_id] = binary.number_at(known, at + _REVISION_AT)
-    for digest in digests.values():
-        recent = binary.numbered(recent, binary.numbered(digest, b"", effect.revision), effect.clock_ms)
+        if is_resumed:
+            lost, added = _inserted(lost, added, effect.revision), b""
+        _store(space, prefix + _LOST, lost, stored)
+    recent += added
     _store(space, recent_key, _trimmed(recent, effect.clock_ms - WINDOW_MS, RECORDS_MAX), previous)
     return earlier
+
+
+def _inserted(lost: bytes, added: bytes, revision: int) -> bytes:
+    """Adds the records of a resumed post in revision order, so that they displace none of a later send."""
+    at = len(lost)
+    while at and binary.number_at(lost, at - _RECORD_BYTES + _REVISION_AT) > revision:
+        at -= _RECORD_BYTES
+    return _trimmed(lost[:at] + added + lost[at:], -1, 2 * RECORDS_MAX)
 
 
 def _digests(effect: Posted, message: Outgoing) -> dict[str, bytes]:
@@ -157,7 +169,7 @@ def _receive_retry(
                 # A member's view or last broadcast must still record the new revision.
                 pending_effects.order_of(own).device_id = _NO_DEVICE
             view = history_rows.group_view(user_id, message.group_id)
-            if effect.enqueue.log_number and space.get(view.thread()) is not None:
+            if pending_effects.order_of(effect).log_number and space.get(view.thread()) is not None:
                 journal.add(space, view.owner, view.name, journal.RESET)
         yield from effects.receive(space, plain.posted(own), arrival_revision)
 

@@ -10,7 +10,7 @@ from collections.abc import Iterator, Sequence
 from itertools import chain, islice
 
 from kvraft.internal.v1 import cell_pb2
-from kvraft.machine import work
+from kvraft.machine import features, work
 from kvraft.machine.users.accounts import blocks
 from kvraft.machine.users.auth import revocations
 from kvraft.machine.users.core import channel_rows, effects, group_rows, keys, placement
@@ -62,7 +62,9 @@ def repair(space: UserSpace, reference: cell_pb2.Reference.Member) -> None:
     # The description ends with the last entry of the log, which no post may follow.
     for _ in broadcasts.catch_up(space, group_id, user_id) if is_channel else ():
         pass
-    effects.send(space, group_id, [user_id], Effect(space, "membership", _describe(space, group_id, member)))
+    read_revision = reference.read_revision if space.level >= features.PENDING_READS else 0
+    described = _describe(space, group_id, member, read_revision)
+    effects.send(space, group_id, [user_id], Effect(space, "membership", described))
     for _ in backfill.send(space, group_id, [user_id], member.join_revision) if is_channel else ():
         pass
 
@@ -100,9 +102,11 @@ def _whole_log(state: StateReader, group_id: str) -> Conversation:
     return Conversation(state, place, log, place, log)
 
 
-def _describe(space: UserSpace, group_id: str, member: group_pb2.GroupMember) -> Membership:
+def _describe(
+    space: UserSpace, group_id: str, member: group_pb2.GroupMember, read_revision: int
+) -> Membership:
     """Returns the group's record of a member, with the log positions from which their cell rebuilds the
-    view."""
+    view. `read_revision` is the view's own marker."""
     whole = _whole_log(space.state, group_id)
 
     def last_through(revision: int) -> Membership.Position:
@@ -110,7 +114,8 @@ def _describe(space: UserSpace, group_id: str, member: group_pb2.GroupMember) ->
             return Membership.Position(number=whole.log.floor_number)
         return Membership.Position(number=entry.number, revision=entry.revision)
 
-    read = last_through(int.from_bytes(space.get(whole.place.marker(member.user_id)) or b""))
+    shared_revision = int.from_bytes(space.get(whole.place.marker(member.user_id)) or b"")
+    read = last_through(max(shared_revision, read_revision))
     for entry in islice(whole.entries(read.revision, reverse=True, level=0), _SEARCHED_MAX):
         space.looked_at += work.of_row(entry.message)
         if (

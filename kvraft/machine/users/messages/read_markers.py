@@ -46,10 +46,14 @@ def _reads(request: history_pb2.MarkReadRequest) -> Callable[[StateReader], None
     `apply`, so that their rows are attached."""
 
     def read(state: StateReader) -> None:
-        conversation = conversations.find(state, history_rows.group_view(request.user_id, request.group_id))
-        if conversation is not None:
+        place = history_rows.group_view(request.user_id, request.group_id)
+        if (conversation := conversations.find(state, place)) is not None:
             conversation.read_through(request.through_revision)
             conversation.unread_count()
+        if pending_effects.are_expected(state, request.user_id, request.group_id):
+            log, after = place.log(), 0 if conversation is None else conversation.view.last_number
+            for tag in (history_rows.SILENT, history_rows.GAP):  # for `_read_pending`
+                list(islice(state.scan(log.key(tag, after + 1), log.all(tag)[1]), conversations.SKIPPED_MAX))
 
     return read if request.group_id else None
 
@@ -281,11 +285,17 @@ def _read_pending(
             view.read_revision = max(effect.revision, view.read_revision)
         elif message.HasField("event"):
             continue
-        elif message.sender_id != request.user_id:
-            unread_count += 1
-        else:
+        elif message.sender_id == request.user_id:
             # Nothing before the user's own message is unread.
             unread_count, own_revision = 0, effect.revision
+        elif space.level >= features.PENDING_READS:  # the group may have deleted or lost it since
+            log, number = (
+                history_rows.group_log(request.group_id),
+                pending_effects.order_of(effect).log_number,
+            )
+            unread_count += unread.count(space.foreign, log, number - 1, number)
+        else:
+            unread_count += 1
     if own_revision and not request.group_id:  # the peer may have replied
         applied = conversations.find(space.foreign, history_rows.direct(request.user_id, request.peer_id))
         if applied is not None:
