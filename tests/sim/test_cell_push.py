@@ -8,8 +8,10 @@ import random
 import pytest
 
 from kvraft.machine import features
+from kvraft.machine.users.core import group_rows
 from kvraft.machine.users.push import token_claims
 from kvraft.machine.users.queues import push_feed, queues
+from kvraft.node.cells import courier
 from kvraft.rpc.commands.writes import Writes
 from kvraft.rpc.core.freshness import SHARD
 from kvraft.rpc.core.header import ResponseHeaders
@@ -150,3 +152,31 @@ def test_an_entry_is_exact_for_a_group_in_another_cell(monkeypatch: pytest.Monke
         )
 
     chatting(story)()
+
+
+@chatting
+async def test_a_missed_message_is_announced_while_a_removal_is_in_flight(chat: Chat) -> None:
+    """Its log protects `DEPARTURES_IN_FLIGHT` in the golden data. Only the work of a lease that is not per
+    conversation depends on which version of a message the user sees."""
+    await chat.create_team()
+    await chat.site.apply(0, update_quotas={"quotas": {"queue_share_percent": 1}})
+    await chat.drain()
+    await set_token(chat, BOB)
+    for number in range(400):  # more than the group's share of Bob's queue
+        await chat.send(ANN, "team", str(number))
+    edit = {"sender_id": ANN, "group_id": "team", "message_id": "399", "payload": bytes(10_000)}
+    await chat.site.apply(0, edit_message=edit)
+    await chat.drain()
+    assert "399" not in chat.site.queue(BOB)
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(courier.Courier, "_channels", lambda _: iter(()))
+        chat.site.hang(1, 5)  # only the courier sends an entry again
+        await chat.site.apply(0, remove_group_members={"group_id": "team", "user_ids": [BOB]})
+        await asyncio.sleep(10)
+        await chat.site.move("team", 1)
+        state = chat.site.node(1).state
+        assert group_rows.member(state, "team", BOB) is None
+        assert list(group_rows.of_user(state, BOB)) == ["team"]
+        leasing = {"max_entries": 1, "lease_duration": {"seconds": 30}}
+        (entry,) = (await chat.site.apply(1, lease_push_entries=leasing)).result.response.entries
+    assert entry.alert.message_id == "399"

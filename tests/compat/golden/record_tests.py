@@ -49,8 +49,12 @@ SOURCES = (
 SKIPPED = ("test_check", "test_compiled", "mutant", "bug", "safeguard", "story_catches", "test_cell_network")
 """Tests that corrupt the state or the code on purpose, and the slow ones of the links between cells."""
 LOG_BYTES_MAX = 300_000
-LARGE = ("test_an_eviction_for_reactions_is_reported",)
-"""Tests whose logs may exceed that size, because only a full quota protects their feature level check."""
+LARGE = (
+    "test_an_eviction_for_reactions_is_reported",
+    "test_an_entry_ends_no_further_lease_after_32_mib",
+    "test_a_read_time_behind_more_events_than_a_search_passes_is_reported",
+)
+"""Tests whose logs may exceed that size, because they must reach a limit to protect a feature level check."""
 
 Branch = tuple[str, int, int]
 """A file, and two lines that ran in succession."""

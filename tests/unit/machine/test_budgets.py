@@ -7,7 +7,7 @@ from itertools import pairwise
 import pytest
 
 from kvraft.api.reasons import Reason
-from kvraft.internal.v1.command_pb2 import Command
+from kvraft.internal.v1.command_pb2 import Command, CommandBatch
 from kvraft.machine import features, leases
 from kvraft.machine.machine import Machine
 from kvraft.machine.results import Failed
@@ -74,6 +74,22 @@ def test_a_lease_with_large_values_ends_in_steps(large: Large) -> None:
         large.apply(*[step] * commands)
         assert large.size_mib == left_mib
     assert leases.find(large.state, LEASE) is None
+
+
+def test_an_entry_ends_no_further_lease_after_32_mib() -> None:
+    """It writes its own rows, so that its log is a candidate for the golden data."""
+    large, lease_ids = Large({}), (LEASE, LEASE + 1)
+    for lease_id, keys in zip(lease_ids, (KEYS[:32], KEYS[32:33]), strict=True):
+        large.apply(Command(grant_lease={"lease_id": lease_id, "ttl_ms": 1}))
+        for key in keys:
+            large.apply(Command(put={"key": key, "value": bytes(MIB), "lease_id": lease_id}))
+    later = CommandBatch.FromString(
+        entry(*(Command(expire={"term": 1, "lease_ids": [n]}) for n in lease_ids))
+    )
+    later.time_ms += 1_000
+    for left_mib in (1, 0):
+        list(large.machine.apply(later.SerializeToString(), 1))
+        assert large.size_mib == left_mib
 
 
 def test_an_old_entry_ends_the_whole_lease_in_bounded_memory(large: Large) -> None:

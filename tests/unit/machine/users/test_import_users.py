@@ -267,6 +267,19 @@ def test_the_search_for_a_read_time_ends_at_a_live_message(store: App) -> None:
     assert store.unread("bob", GROUP) == 1_010
 
 
+@pytest.mark.release(covered_by="test_the_search_for_read_state_is_bounded_for_all_readers_together")
+def test_a_read_time_behind_more_events_than_a_search_passes_is_reported(store: App) -> None:
+    """It has the real limits, so that its log is a candidate for the golden data."""
+    store.begin()
+    store.load(GROUP, *lines(GROUP, 2), bob=0)
+    for _ in range(5_510):  # the newest 1,000 events are read without a search
+        store.join("dee")
+        store.leave("dee")
+    store.settle(91 * DAY_MS)  # the import's record has expired
+    response = store.run(GROUP, read_times=[{"user_id": "bob", "time": {"seconds": 60}}], update=True)
+    assert response.inexact_read_user_ids == ["bob"]
+
+
 def test_read_state_is_exact_behind_more_live_messages_than_a_search_passes(
     store: App, monkeypatch: pytest.MonkeyPatch
 ) -> None:
