@@ -401,6 +401,10 @@ class Node:
         return self.replica.stopping
 
     @property
+    def election_timeout_s(self) -> float:
+        return self.replica.settings.leaderless_timeout_ms / 1000
+
+    @property
     def slack_s(self) -> float:
         return self.replica.health.latency.slack_ms / 1000
 

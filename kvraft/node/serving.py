@@ -173,6 +173,11 @@ class Serving(Protocol):
         ...
 
     @property
+    def election_timeout_s(self) -> float:
+        """The configured timeout, without `slack_s`."""
+        ...
+
+    @property
     def slack_s(self) -> float:
         """The extension of a timeout that spans a commit or an election, which grows on a slow disk."""
         ...

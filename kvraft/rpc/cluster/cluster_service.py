@@ -43,7 +43,9 @@ from kvraft.version import __version__
 TRANSFER_S = 5.0
 """The timeout of a leadership transfer."""
 TRANSFER_RETRY_S = 1.5
-"""The time between attempts. Raft abandons one after an election timeout, and writes resume meanwhile."""
+"""The least time between attempts, and after the last one."""
+TRANSFER_RETRY_TIMEOUTS = 2.5
+"""The election timeouts between attempts. Each blocks writes for one, and then Raft abandons it."""
 TRANSFER_POLL_S = 0.05
 LARGEST_OWNERS_DEFAULT = 10
 PROGRESS_S = 0.5
@@ -214,20 +216,32 @@ class ClusterServicer:
         target = NodeId(request.member_id)
         if target and target not in members.voters:
             raise RequestError.of(Reason.NODE_NOT_FOUND, f"node {target} is not a voting member")
+        try:
+            await self._finish_transfer(request, before)
+        except RequestError as error:
+            raise error.in_doubt() from None  # another node may have won, or the target still may
+        return cluster_pb2.TransferLeadershipResponse(header=self._header())
+
+    async def _finish_transfer(
+        self, request: cluster_pb2.TransferLeadershipRequest, before: NodeId | None
+    ) -> None:
+        """Waits for the new leader, and repeats the transfer if necessary."""
+        target = request.member_id
+        interval_s = max(TRANSFER_RETRY_S, TRANSFER_RETRY_TIMEOUTS * self._node.election_timeout_s)
         deadline_s = time.monotonic() + TRANSFER_S + self._node.slack_s
-        retry_s = time.monotonic() + TRANSFER_RETRY_S + self._node.slack_s
+        retry_s = time.monotonic() + interval_s + self._node.slack_s
         while True:
             leader_id, now_s = self._node.leader_id, time.monotonic()
             is_new = leader_id not in (None, before)
             if leader_id == target or (is_new and not target):
-                return cluster_pb2.TransferLeadershipResponse(header=self._header())
+                return
             if now_s > deadline_s:
                 raise RequestError.of(Reason.NODE_BEHIND, "the new leader did not take over in time")
             # A transfer is an election, which another node can win. A slow target can also miss it. Without a
             # target, a retry could move leadership a second time.
             is_missed = target and leader_id == before and retry_s < now_s < deadline_s - TRANSFER_RETRY_S
             if is_new or is_missed:
-                before, retry_s = leader_id, now_s + TRANSFER_RETRY_S + self._node.slack_s
+                before, retry_s = leader_id, now_s + interval_s + self._node.slack_s
                 await self._node.change_members(request)
             await asyncio.sleep(TRANSFER_POLL_S)
 

@@ -183,6 +183,7 @@ class FakeNode:
         self.is_amid_entry = False
         self.is_stopping = False
         self.slack_s = 0.0
+        self.election_timeout_s = 0.6
         self.roster = Roster()
         self.told = cluster_pb2.StatusResponse(
             role=cluster_pb2.ROLE_FOLLOWER,

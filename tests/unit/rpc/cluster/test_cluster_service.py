@@ -8,6 +8,7 @@ from types import SimpleNamespace
 
 import pytest
 
+from kvraft.api import errors
 from kvraft.rpc.cluster import cluster_service
 from kvraft.v1 import cluster_pb2
 from kvraft.version import __version__
@@ -59,6 +60,7 @@ def test_a_transfer_that_its_target_misses_is_repeated(service: Service, monkeyp
         type(service.node.roster), "enqueue", lambda self, _: setattr(self, "leader_id", next(winners))
     )
     monkeypatch.setattr(cluster_service, "TRANSFER_RETRY_S", 0)
+    service.node.election_timeout_s = 0
     request = cluster_pb2.TransferLeadershipRequest(member_id=3)
     assert service.call(service.cluster.TransferLeadership, request).header.leader_id == 3
 
@@ -82,10 +84,46 @@ def test_a_transfer_that_times_out_has_advice_for_a_voter(service: Service, monk
     service.node.leader_id = 1
     monkeypatch.setattr(type(service.node.roster), "enqueue", lambda *_: None)
     monkeypatch.setattr(cluster_service, "TRANSFER_S", 0)
-    with pytest.raises(
-        Failed, match="did not take over in time; nothing was applied; check that it is running"
-    ):
+    with pytest.raises(Failed, match=r"did not take over in time; .*; check that it is running") as raised:
         service.call(service.cluster.TransferLeadership, cluster_pb2.TransferLeadershipRequest(member_id=3))
+    assert (raised.value.reason, raised.value.applied) == ("NODE_BEHIND", "unknown")
+    assert "nothing was applied" not in raised.value.message
+
+
+def test_a_refused_retry_does_not_deny_that_leadership_has_moved(service: Service, monkeypatch) -> None:
+    change_members = service.node.change_members
+
+    async def start_once(request):
+        if service.node.leader_id == 2:
+            raise errors.no_leader(600)
+        return await change_members(request)
+
+    service.node.leader_id = 1
+    monkeypatch.setattr(type(service.node.roster), "enqueue", lambda self, _: setattr(self, "leader_id", 2))
+    monkeypatch.setattr(service.node, "change_members", start_once)
+    with pytest.raises(Failed) as raised:
+        service.call(service.cluster.TransferLeadership, cluster_pb2.TransferLeadershipRequest(member_id=3))
+    assert (raised.value.reason, raised.value.applied) == ("NO_LEADER", "unknown")
+
+
+@pytest.mark.parametrize("election_timeout_s", [0.6, 1.0, 1.4, 1.5, 2.0])
+def test_the_attempts_of_a_transfer_block_writes_for_less_time_than_they_leave(
+    service: Service, monkeypatch, election_timeout_s: float
+) -> None:
+    """Each attempt blocks writes for an election timeout."""
+    now_s, began_s = [0.0], []
+
+    def tick() -> float:
+        now_s[0] += 0.05
+        return now_s[0]
+
+    service.node.leader_id, service.node.election_timeout_s = 1, election_timeout_s
+    monkeypatch.setattr(type(service.node.roster), "enqueue", lambda *_: began_s.append(now_s[0]))
+    monkeypatch.setattr(cluster_service, "time", SimpleNamespace(monotonic=tick))
+    monkeypatch.setattr(cluster_service, "TRANSFER_POLL_S", 0)
+    with pytest.raises(Failed, match="did not take over in time"):
+        service.call(service.cluster.TransferLeadership, cluster_pb2.TransferLeadershipRequest(member_id=3))
+    assert all(later - first > 2 * election_timeout_s for first, later in itertools.pairwise(began_s))
 
 
 def test_a_transfer_may_take_longer_on_slow_disks(service: Service, monkeypatch) -> None:
