@@ -22,7 +22,7 @@ class ScanResults:
         self.ruling: Ruling | None = None
         """The leader's last instructions to this node."""
         self._is_ruling_shared = False
-        """False while `ruling` is this leader's own, and no majority has reported a mismatch."""
+        """False while `ruling` is this leader's own, and the reports show no common cause."""
         self.reported: dict[NodeId, ScanResult] = {}
         """The followers' results, in the term that this node leads."""
 
@@ -34,9 +34,16 @@ class ScanResults:
     def note_ruling(self, ruling: Ruling | None) -> None:
         """Records the leader's instructions. A follower gets SERVE only if others have a mismatch too."""
         self.ruling = ruling
-        self._is_ruling_shared = not self._replica.leads or self._replica.raft.configuration.has_quorum(
-            self._affected
-        )
+        self._is_ruling_shared = not self._replica.leads or self._has_common_cause
+
+    @property
+    def _has_common_cause(self) -> bool:
+        """Whether a majority has this leader's mismatch, or every voter has one, as after a bug that changes
+        it with each write. Otherwise they may have lost different rows, which the other states hold."""
+        configuration = self._replica.raft.configuration
+        equal = {peer for peer, each in self._of_members.items() if each.offset == self.own.offset}
+        is_everywhere = self._affected.issuperset(configuration.voters)
+        return is_everywhere or configuration.has_quorum({self._replica.node_id, *equal})
 
     @property
     def _affected(self) -> set[NodeId]:
@@ -77,15 +84,12 @@ class ScanResults:
     @property
     def may_send_snapshot(self) -> bool:
         """Whether this leader's state may replace another, which could be the last sound one. With a
-        mismatch, it may only if a majority has reported one, and not this node alone."""
+        mismatch, it may only if other members have one with the same cause."""
         if not self.own.offset:
             return True
         if any(not each.offset and each.index >= self.own.index for each in self._of_members.values()):
             return False  # that member is sound, although it may be too far behind to lead
-        affected = self._affected
-        return (
-            self.is_accepted and len(affected) > 1 and self._replica.raft.configuration.has_quorum(affected)
-        )
+        return self.is_accepted and len(self._affected) > 1 and self._has_common_cause
 
     def is_undecided(self, peer: NodeId) -> bool:
         """Returns whether a follower has a mismatch that this leader has not judged to be damage."""

@@ -163,9 +163,53 @@ def test_a_leader_that_alone_has_a_mismatch_keeps_the_log_that_a_sound_voter_nee
 def test_a_state_that_was_sound_after_the_mismatch_is_not_replaced(lagging, may_send) -> None:
     raft = SimpleNamespace(configuration=Configuration.of((1, 2, 3)), followers={2, 3})
     results = ScanResults(SimpleNamespace(node_id=1, raft=raft))
-    results.own, results.reported = FOUND, {2: DIFFERENT, 3: lagging}
-    results.ruling = Ruling(verdict=Verdict.SERVE, scan_index=DIFFERENT.index)
+    results.own, results.reported = FOUND, {2: SAME, 3: lagging}
+    results.ruling = Ruling(verdict=Verdict.SERVE, scan_index=SAME.index)
     assert results.may_send_snapshot is may_send
 
     raft.configuration, raft.followers = Configuration.of((1, 2)), {2}
     assert results.may_send_snapshot, "a removed member has no state to protect"
+
+
+@pytest.mark.parametrize(
+    ("reported", "is_shared"),
+    [
+        ({2: DIFFERENT}, False),
+        ({2: DIFFERENT, 3: NOT_SCANNED}, False),
+        ({2: DIFFERENT, 3: SOUND_BEFORE}, False),
+        ({2: SAME}, True),
+        ({2: DIFFERENT, 3: ScanResult(70, 9)}, True),
+    ],
+)
+def test_different_mismatches_are_one_fault_only_if_every_voter_has_one(reported, is_shared) -> None:
+    """Otherwise each of the other states may hold rows that the leader has lost."""
+    raft = SimpleNamespace(configuration=Configuration.of((1, 2, 3)), followers={2, 3})
+    results = ScanResults(SimpleNamespace(node_id=1, raft=raft, leads=True))
+    results.own, results.reported = FOUND, reported
+    results.note_ruling(Ruling(verdict=Verdict.SERVE, scan_index=DIFFERENT.index))
+    assert (results.may_send_snapshot, results.may_copy) == (is_shared, is_shared)
+
+
+def test_a_separately_damaged_leader_keeps_the_log_until_the_sound_voters_return() -> None:
+    run = ProgressRun(1, is_idle=True, flush_interval_ms=100)
+    ending = Ending(run.world, random.Random(1))
+    damaged = ending.voters[: ending.configuration.quorum]
+    absent, leader = ending.voters[ending.configuration.quorum :], damaged[0]
+    leader.replica.settings = run.world.settings
+    ending.serve(run.hosts)
+    for host in absent:
+        host.crash("of one")
+    for _ in range(40):
+        ending.serve([leader])
+    for number, host in enumerate(damaged, 1):
+        host.may_be_damaged = True
+        host.disk.generations[host.disk.generation].append([(b"\xff row %d" % number, b"")])
+        host.find_damage(DigestMismatchError(host.replica.state.applied.index, number))
+    run.wait(4)
+    leader.replica.maintenance.want_rewrite()
+    run.wait(4)
+    for host in absent:
+        host.boot()
+    run.wait(4)
+    assert not run.report.events["snapshot received"]
+    assert all(leader.replica.raft.keeps_up(host.node_id) for host in absent)
