@@ -214,6 +214,12 @@ async def _import(settings: Settings, plan: Plan, file: str, *, from_start: bool
         except asyncio.CancelledError:
             print_note(f"kvctl: interrupted after {importer.counts.done:,} lines")
             raise
+        finally:
+            if unconfirmed := importer.counts.unconfirmed:
+                warn(
+                    f"{unconfirmed:,} of the messages may have missed a full queue, because channels and "
+                    "members in other cells get them later; see `dropped` in 'kvctl -o json msg queues'"
+                )
         return importer.counts
 
 
@@ -236,6 +242,7 @@ def _object(counts: Counts) -> dict[str, Any]:
         "sent": counts.sent,
         "duplicates": counts.duplicates,
         "skipped": counts.skipped,
+        "unconfirmed": counts.unconfirmed,
         "users": counts.users,
         "elapsed_s": round(counts.elapsed_s, 3),
         "per_s": round(counts.per_s, 1),

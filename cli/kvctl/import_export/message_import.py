@@ -69,6 +69,8 @@ class Counts:
     sent: int = 0
     duplicates: int = 0
     skipped: int = 0
+    unconfirmed: int = 0
+    """Messages that reach some queues only after their response, which cannot name the full ones."""
     users: int = 0
     """Users that were registered."""
     waiting: int = 0
@@ -402,6 +404,9 @@ class Importer:
     def _check_queued(self, number: int, result: library.SendResult) -> None:
         """Reports an accepted message that has missed queues. Sending it again would be a duplicate, so the
         import cannot wait for a full one. It makes no further call, but those in flight may miss it too."""
+        is_post = result.outcome == library.SendOutcome.QUEUED and result.queued_devices == 0
+        is_unconfirmed = is_post or result.pending_members > 0
+        self.counts.unconfirmed += is_unconfirmed
         if result.duplicate:
             return
         if full := [
@@ -412,7 +417,7 @@ class Importer:
                 self._tell(f"line {number:,}: {why}")
             else:
                 self._stopped, self._is_over = MissedQueueError(number, why), True
-        elif result.queued_devices == 0 and not result.pending_members:
+        elif result.queued_devices == 0 and not is_unconfirmed:
             self._tell(f"line {number:,} was accepted but not queued for any device ({result.outcome})")
 
     def _skip(self, number: int, why: str) -> None:

@@ -46,7 +46,8 @@ def received(served: Served, user_id: str = "bob") -> list[str]:
 
 
 def counts(**fields: int) -> dict[str, int]:
-    return {"lines": 0, "resumed": 0, "sent": 0, "duplicates": 0, "skipped": 0, "users": 0, **fields}
+    names = "lines", "resumed", "sent", "duplicates", "skipped", "unconfirmed", "users"
+    return dict.fromkeys(names, 0) | fields
 
 
 # --- imports --------------------------------------------------------------------------------------
@@ -198,6 +199,17 @@ def test_every_line_that_has_missed_a_queue_is_named(served: Served, tmp_path: P
     assert result.exit_code == 5
     assert all(f"line {number}: it was accepted" in result.stderr for number in (1, 2))
     assert result.stderr.count("no rerun resends it") == 2
+
+
+def test_a_post_to_a_channel_is_unconfirmed(served: Served, tmp_path: Path) -> None:
+    served.node.node.told.feature_level = features.LATEST
+    for user_id in ("alice", "bob"):
+        served.run("device", "add", user_id, "main")
+    assert served.run("group", "create", "news", "alice", "bob", "--broadcast").exit_code == 0
+    file = write(tmp_path / "f", {"id": "m1", "from": "alice", "group": "news", "text": "hello"})
+    result = served.run("-o", "json", "msg", "import", file)
+    assert "not queued for any device" not in result.stderr
+    assert json.loads(result.stdout)["unconfirmed"] == 1
 
 
 def queues_of_bob(served: Served) -> dict[str, dict[str, Any]]:
