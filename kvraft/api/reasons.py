@@ -100,7 +100,7 @@ class Reason(ReasonRow):
     UNIMPLEMENTED = _row(
         "UNIMPLEMENTED",
         "this port has no such method",
-        "use a node's client address; this may be a peer port, another program or an older version",
+        "upgrade the cluster, or use a node's client address: this may be a peer port or another program",
         action="repeat elsewhere",
     )
     INTERNAL = _row(

@@ -8,6 +8,7 @@ from contextlib import aclosing, suppress
 from dataclasses import replace
 from typing import TYPE_CHECKING
 
+from kvraft.api.key_requests import LEVEL
 from kvraft.client.alarms import Alarm
 from kvraft.client.arguments import checked
 from kvraft.client.cluster_results import (  # noqa: F401 - for old pickles
@@ -26,6 +27,7 @@ from kvraft.client.errors import FailedPrecondition, KvraftError, PermissionDeni
 from kvraft.client.header import Header
 from kvraft.client.status_results import Status
 from kvraft.client.wire.failover import Failover
+from kvraft.client.wire.level import too_low
 from kvraft.client.wire.method import rpc
 from kvraft.client.wire.server_stream import responses_of
 from kvraft.v1 import admin_pb2, cluster_pb2
@@ -229,17 +231,14 @@ class Cluster:
         return FinalizeUpgradeResult.of(response)
 
 
-async def require_level(failover: Failover, level: int, subject: str) -> None:
+async def require_level(failover: Failover, subject: str) -> None:
     """Guards request fields that a node of an earlier release would ignore. Raises KvraftError."""
     cluster = Cluster(failover)
     status = await cluster.status()
-    if status.feature_level < level <= status.feature_level_max:
+    if status.feature_level < LEVEL <= status.feature_level_max:
         # A node that is starting or lagging reports too low a level. This read waits until it has caught up.
         with suppress(FailedPrecondition, PermissionDenied):
             await failover.call(QUOTAS, admin_pb2.GetQuotasRequest())
         status = await cluster.status()
-    if status.feature_level < level:
-        raise FailedPrecondition(
-            f"{subject} feature level {level}; see 'kvctl upgrade status' [FEATURE_LEVEL].",
-            reason="FEATURE_LEVEL",
-        )
+    if status.feature_level < LEVEL:
+        raise too_low(subject)

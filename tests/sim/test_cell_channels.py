@@ -55,7 +55,8 @@ async def create(chat: Story, member_ids: list[str] = OTHERS) -> None:
     """Creates Ann's channel in cell 0."""
     await chat.site.move("team", 0)
     group = {"group_id": "team", "broadcast": True}
-    await chat.client.write(group_pb2.CreateGroupRequest(group=group, owner_id=ANN, member_ids=member_ids))
+    request = group_pb2.CreateGroupRequest(group=group, owner_id=ANN, member_ids=[ANN, *member_ids])
+    await chat.client.write(request)
 
 
 async def subscribe(chat: Story, user_id: str) -> None:

@@ -90,10 +90,14 @@ func (d *protocolDevice) join(ctx context.Context, group string, members []*user
 		return nil
 	}
 	const atOnce = 1_000
-	first := min(atOnce, len(members))
+	first := min(atOnce-1, len(members))
+	listed := members[1:first]
+	if d.workload.isChannel {
+		listed = members[:first]
+	}
 	err := d.call(ctx, "CreateGroup", &kvraftv1.CreateGroupRequest{
 		Group:   &kvraftv1.Group{GroupId: group, Broadcast: d.workload.isChannel},
-		OwnerId: d.id, MemberIds: idsOf(members[1:first]),
+		OwnerId: d.id, MemberIds: idsOf(listed),
 		RequestId: &kvraftv1.RequestId{IdempotencyKey: []byte("create-" + group)},
 	})
 	for ; err == nil && first < len(members); first += atOnce {

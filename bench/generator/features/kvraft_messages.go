@@ -36,7 +36,11 @@ func (g generated) queued(users []string) int {
 }
 
 func (g generated) createGroup(id, owner string, members []string, isChannel bool) func(message) {
-	must(g.groups.CreateGroup(ctx, &pb.CreateGroupRequest{Group: &pb.Group{GroupId: id, Broadcast: isChannel}, OwnerId: owner}))
+	request := &pb.CreateGroupRequest{Group: &pb.Group{GroupId: id, Broadcast: isChannel}, OwnerId: owner}
+	if isChannel {
+		request.MemberIds = []string{owner}
+	}
+	must(g.groups.CreateGroup(ctx, request))
 	for added := range slices.Chunk(members, pageMax) {
 		must(g.groups.AddGroupMembers(ctx, &pb.AddGroupMembersRequest{GroupId: id, UserIds: added}))
 	}

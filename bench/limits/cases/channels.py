@@ -33,7 +33,7 @@ async def large_channel(cell: Cell) -> None:
     await users.subscribe(cell)
     await users.register(cell, [ANN, *subscribers, *newcomers])
     await cell.write(users.push_tokens(subscribers, 1))
-    await cell.call("CreateGroup", group=_GROUP, owner_id=ANN)
+    await cell.call("CreateGroup", group=_GROUP, owner_id=ANN, member_ids=[ANN])
     await cell.write(
         user_data("add_group_members", group_id=CHANNEL, user_ids=subscribers[at : at + limits.MEMBERS_MAX])
         for at in range(0, len(subscribers), limits.MEMBERS_MAX)
@@ -80,7 +80,7 @@ async def until_reusable(cell: Cell) -> None:
     await cell.call("DeleteGroup", group_id=CHANNEL, actor_id=ANN)
     while True:
         try:
-            await cell.call("CreateGroup", group=_GROUP, owner_id=ANN)
+            await cell.call("CreateGroup", group=_GROUP, owner_id=ANN, member_ids=[ANN])
             return
         except RefusedError as refusal:
             if refusal.reason != "CHANNEL_BUSY":

@@ -310,7 +310,11 @@ export class Commands {
   }
 
   createChannel(groupId: string, title: string, open: boolean, idempotencyKey: string): Promise<void> {
-    return this.#create({ groupId, title, broadcast: true, open }, [], idempotencyKey);
+    return this.#create({ groupId, title, broadcast: true, open }, [], idempotencyKey).catch((error) => {
+      // Only 0.9.0 says so of a channel.
+      if (!asChatError(error).message.includes("must not contain the owner")) throw error;
+      throw new ChatError("FEATURE_LEVEL", "The cluster must be upgraded before it can have channels.");
+    });
   }
 
   joinChannel(groupId: string): Promise<void> {
@@ -427,7 +431,7 @@ export class Commands {
       const { group } = await socket.call("CreateGroup", {
         group: fields,
         ownerId: userId,
-        memberIds: memberIds.filter((id) => id !== userId),
+        memberIds: fields?.broadcast ? [userId] : memberIds.filter((id) => id !== userId),
         requestId: { idempotencyKey: utf8(idempotencyKey) },
       });
       this.#noteJoin(group, "owner");

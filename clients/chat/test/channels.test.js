@@ -158,6 +158,14 @@ test("a joined channel is listed before the user's cell knows of it", async (t) 
   await assert.rejects(chat.createChannel({ title: "News", open: "no" }), { reason: "INVALID_ARGUMENT" });
 });
 
+test("a node of 0.9.0 creates no group in place of a channel", async (t) => {
+  const { gateway, chat } = await setUp(t);
+  const message = "member_ids must not contain the owner, who is added automatically";
+  gateway.handlers.CreateGroup = ({ group, ownerId, memberIds }) =>
+    memberIds.includes(ownerId) ? Promise.reject({ ...refusal("INVALID_ARGUMENT"), message }) : { group };
+  await assert.rejects(chat.createChannel({ title: "News" }), { reason: "FEATURE_LEVEL" });
+});
+
 for (const [kind, role] of [["listed", "OWNER"], ["unlisted"]]) {
   test(`the last owner passes no ${kind} channel to a subscriber`, async (t) => {
     const { gateway, news } = await setUp(t, role);

@@ -13,7 +13,7 @@ import (
 	kvraftv1 "kvraft.dev/go/kvraft/v1"
 )
 
-// keyLevel is the feature level of Owner, Ttl and KeepExpiry. A node of release 0.9.0 would ignore them.
+// keyLevel is the feature level of the fields that a node of release 0.9.0 does not know.
 const keyLevel = 9
 
 // unknownLevel is what a new node reports until it has learned the cluster's level.
@@ -22,7 +22,7 @@ const unknownLevel = 1
 // checkLevel refuses a request that needs keyLevel unless the cluster has reached it. No older node can run from
 // then on, so only the first such request asks a node.
 func (c *Client) checkLevel(ctx context.Context, request any) error {
-	if c.hasKeyLevel.Load() || !needsKeyLevel(request) {
+	if c.hasKeyLevel.Load() || !needsLevel(request) {
 		return nil
 	}
 	if _, ok := ctx.Deadline(); !ok {
@@ -40,13 +40,13 @@ func (c *Client) checkLevel(ctx context.Context, request any) error {
 			return nil
 		case status.FeatureLevel > unknownLevel:
 			return newError(FeatureLevel, codes.FailedPrecondition, fmt.Sprintf(
-				"Owner, Ttl and KeepExpiry need feature level %d, and the cluster is at %d", keyLevel, status.FeatureLevel))
+				"the request needs feature level %d, and the cluster is at %d; upgrade it", keyLevel, status.FeatureLevel))
 		}
 	}
 }
 
-// needsKeyLevel reports whether a request, or a part of it, has a field of keyLevel.
-func needsKeyLevel(request any) bool {
+// needsLevel reports whether a request, or a part of it, has a field of keyLevel.
+func needsLevel(request any) bool {
 	if owned, ok := request.(interface{ GetOwner() string }); ok && owned.GetOwner() != "" {
 		return true
 	}
@@ -56,19 +56,26 @@ func needsKeyLevel(request any) bool {
 		GetKeepExpiry() bool
 	}:
 		return request.GetTtl() != nil || request.GetKeepExpiry()
+	case *kvraftv1.CreateGroupRequest: // 0.9.0 itself refuses one that lists the owner
+		return request.GetGroup().GetBroadcast() && !slices.Contains(request.GetMemberIds(), request.GetOwnerId())
+	case *kvraftv1.PurgeQueueRequest:
+		return request.GetBeforeSeq() != 0 || request.GetThroughRevision() != 0
+	case *kvraftv1.UpdateQuotasRequest:
+		return request.GetHistoryRetention() != nil || request.GetBacklogJobs() != 0 ||
+			request != nil && request.EvictHistory != nil
 	case *kvraftv1.BatchWriteRequest:
 		return slices.ContainsFunc(request.GetOperations(), func(each *kvraftv1.WriteOperation) bool {
-			return needsKeyLevel(each.GetPut())
+			return needsLevel(each.GetPut())
 		})
 	case *kvraftv1.TxnRequest:
-		return slices.ContainsFunc(slices.Concat(request.GetSuccess(), request.GetFailure()), operationNeedsKeyLevel)
+		return slices.ContainsFunc(slices.Concat(request.GetSuccess(), request.GetFailure()), operationNeedsLevel)
 	}
 	return false
 }
 
-func operationNeedsKeyLevel(operation *kvraftv1.TxnOperation) bool {
+func operationNeedsLevel(operation *kvraftv1.TxnOperation) bool {
 	part := oneofValue(operation.ProtoReflect())
-	return part != nil && needsKeyLevel(part.Interface())
+	return part != nil && needsLevel(part.Interface())
 }
 
 // checkedStream applies checkLevel to the request of a stream.

@@ -54,13 +54,17 @@ func TestAGetKeepsItsOwner(t *testing.T) {
 }
 
 func TestAnOlderNodeGetsNoFieldThatItWouldIgnore(t *testing.T) {
-	keys, put := clientAtLevel(t, keyLevel-1).KV, &kvraftv1.PutRequest{Ttl: durationpb.New(time.Second)}
+	client := clientAtLevel(t, keyLevel-1)
+	keys, put := client.KV, &kvraftv1.PutRequest{Ttl: durationpb.New(time.Second)}
 	_, ofRange := keys.DeleteRange(t.Context(), &kvraftv1.DeleteRangeRequest{Owner: new("ann")})
 	_, ofStream := keys.StreamRange(t.Context(), &kvraftv1.StreamRangeRequest{Owner: new("ann")})
 	_, ofTxn := keys.Txn(t.Context(), &kvraftv1.TxnRequest{
 		Failure: []*kvraftv1.TxnOperation{{Operation: &kvraftv1.TxnOperation_Put{Put: put}}},
 	})
-	for number, err := range []error{ofRange, ofStream, ofTxn} {
+	_, ofChannel := client.Groups.CreateGroup(t.Context(), &kvraftv1.CreateGroupRequest{Group: &kvraftv1.Group{Broadcast: true}})
+	_, ofPurge := client.Messages.PurgeQueue(t.Context(), &kvraftv1.PurgeQueueRequest{BeforeSeq: 1, ThroughRevision: 1})
+	_, ofQuotas := client.Admin.UpdateQuotas(t.Context(), &kvraftv1.UpdateQuotasRequest{EvictHistory: new(false)})
+	for number, err := range []error{ofRange, ofStream, ofTxn, ofChannel, ofPurge, ofQuotas} {
 		if !errors.Is(err, FeatureLevel) {
 			t.Errorf("call %d ended with %v", number, err)
 		}

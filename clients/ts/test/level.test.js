@@ -49,9 +49,12 @@ test("a read keeps its owner", async (context) => {
 });
 
 test("an older node gets no field that it would ignore", async (context) => {
-  const { kv } = await clientAtLevel(context, 8);
+  const { kv, groups, messages, admin } = await clientAtLevel(context, 8);
   const refusal = { reason: "FEATURE_LEVEL", maybeApplied: false };
   await assert.rejects(kv.deleteRange({ owner: "ann" }), refusal);
   await assert.rejects(kv.streamRange({ owner: "ann" })[Symbol.asyncIterator]().next(), refusal);
   await assert.rejects(kv.txn({ failure: [{ operation: { case: "put", value: { ttl: { seconds: 1n } } } }] }), refusal);
+  await assert.rejects(groups.createGroup({ group: { broadcast: true } }), refusal);
+  await assert.rejects(messages.purgeQueue({ beforeSeq: 1n, throughRevision: 1n }), refusal);
+  await assert.rejects(admin.updateQuotas({ evictHistory: false }), refusal);
 });

@@ -10,11 +10,13 @@ from google.protobuf.message import Message
 from kvraft.api.key_requests import key_owner
 from kvraft.client.arguments import checked
 from kvraft.client.consistency import LINEARIZABLE, Consistency, consistency_fields
+from kvraft.client.errors import InvalidArgument
 from kvraft.client.header import Header
 from kvraft.client.kv.keys import KeyRange
 from kvraft.client.kv.ttl import check_lifetime, ttl_of
 from kvraft.client.results import GetResult, KeyValue, PutResult
 from kvraft.client.service import Service
+from kvraft.client.wire.level import too_low
 from kvraft.client.wire.method import rpc
 from kvraft.v1 import kv_pb2, pipeline_pb2
 
@@ -348,7 +350,12 @@ class Kv(Service):
         self, command: pipeline_pb2.WriteCommand, name: str
     ) -> tuple[Header, pipeline_pb2.WriteResult]:
         await self._prepare(getattr(command, command.WhichOneof("command") or ""))
-        return await self._pipeline.write(command, name)
+        try:
+            return await self._pipeline.write(command, name)
+        except InvalidArgument as error:
+            if name in ("Touch", "Increment") and "set one of its fields" in str(error):  # as 0.9.0 sees them
+                raise too_low(name) from None
+            raise
 
     async def _compare_and_set(self, request: kv_pb2.CompareAndSetRequest) -> CompareAndSetResult:
         from kvraft.client.kv.results import CompareAndSetResult

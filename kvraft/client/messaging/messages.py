@@ -59,8 +59,6 @@ from kvraft.client.wire.pipeline import Pipeline
 from kvraft.client.wire.status import doubt_results, error_of_batch, in_doubt
 from kvraft.v1 import common_pb2, message_pb2, pipeline_pb2
 
-_BOUNDED_PURGES_LEVEL = 9
-
 
 @checked
 class Messages:
@@ -456,9 +454,7 @@ class Messages:
         keeps those that have arrived since."""
         request = message_pb2.PurgeQueueRequest(user_id=user_id, device_id=device_id)
         if seen is not None:
-            await require_level(
-                self._failover, _BOUNDED_PURGES_LEVEL, "a purge that keeps later messages needs"
-            )
+            await require_level(self._failover, "a purge that keeps later messages")
             request.before_seq, request.through_revision = seen.queue.next_seq, seen.header.revision
         header, response = await write(self._pipeline, "purge_queue", request)
         return PurgeQueueResult.of(response, header)

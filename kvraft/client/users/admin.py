@@ -58,8 +58,6 @@ _FORCE_REWRITE = rpc(admin_pb2.ForceRewriteResponse)
 _GET_LIFETIME_POLICY = rpc(admin_pb2.GetLifetimePolicyResponse)
 _GET_ERASURE = rpc(admin_pb2.GetErasureResponse)
 _LEADER_S = 2.0
-_JOB_QUEUES_LEVEL = 9
-_HISTORY_POLICY_LEVEL = 9
 _STATUS = rpc(admin_pb2.GetUserStatusResponse)
 
 
@@ -314,7 +312,7 @@ class Admin(Service):
             request.absent_after.FromMilliseconds(round(absent_after_s * 1_000))
         if backlog_jobs is not KEEP:
             check_number("backlog_jobs", backlog_jobs, BACKLOG_JOBS_MIN, BACKLOG_JOBS_MAX)
-            await require_level(self._failover, _JOB_QUEUES_LEVEL, "the limit on jobs needs")
+            await require_level(self._failover, "the limit on jobs")
             request.backlog_jobs = backlog_jobs
         if evict_reactions is not KEEP:
             request.evict_reactions = evict_reactions
@@ -325,7 +323,7 @@ class Admin(Service):
         if not request.ListFields():
             raise ValueError("the update of the quotas sets no fields")
         if evict_history is not KEEP or history_retention is not KEEP:
-            await require_level(self._failover, _HISTORY_POLICY_LEVEL, "the policy for history needs")
+            await require_level(self._failover, "the policy for history")
         header, response = await write(self._pipeline, "update_quotas", request)
         _add_history_policy(response)
         return UpdateQuotasResult.of(response, header)

@@ -6,8 +6,8 @@ from collections.abc import Sequence
 from functools import partial
 
 from kvraft.client.arguments import checked
-from kvraft.client.cluster import require_level
 from kvraft.client.consistency import LINEARIZABLE, Consistency, consistency_fields
+from kvraft.client.errors import InvalidArgument
 from kvraft.client.listing import Listing, whole_list
 from kvraft.client.service import Service
 from kvraft.client.users.commands import write
@@ -27,10 +27,9 @@ from kvraft.client.users.group_results import (
 )
 from kvraft.client.users.keep import KEEP, Keep
 from kvraft.client.users.retention import Retention, set_lifetime
+from kvraft.client.wire.level import too_low
 from kvraft.client.wire.method import rpc
 from kvraft.v1 import group_pb2
-
-_CHANNELS_LEVEL = 9
 
 
 @checked
@@ -59,8 +58,8 @@ class Groups(Service):
         broadcast: bool = False,
         open: bool = False,
     ) -> GroupResult:
-        """Creates a group (ID: 1 to 64 bytes) with an owner and at most 999 other members, who must all have
-        registered devices. `Group` describes the other arguments. Raises AlreadyExists, NotFound
+        """Creates a group (ID: 1 to 64 bytes) with an owner and at most 999 other members (a channel: 998),
+        who must have devices. `Group` describes the other arguments. Raises AlreadyExists, NotFound
         (USER_NOT_FOUND), or ResourceExhausted above 1,000 groups per user."""
         request = group_pb2.CreateGroupRequest(
             group={"group_id": group_id, "title": title, "data": data, "broadcast": broadcast, "open": open},
@@ -72,9 +71,14 @@ class Groups(Service):
         set_lifetime(request.group.disappear_after, disappear_after_s)
         if history_retention is not None:
             request.group.history_retention.CopyFrom(history_retention.to_message())
-        if broadcast:
-            await require_level(self._failover, _CHANNELS_LEVEL, "a channel needs")
-        header, response = await write(self._pipeline, "create_group", request)
+        if broadcast and owner_id not in member_ids:
+            request.member_ids.append(owner_id)
+        try:
+            header, response = await write(self._pipeline, "create_group", request)
+        except InvalidArgument as error:
+            if broadcast and "must not contain the owner" in str(error):  # only 0.9.0 says so of a channel
+                raise too_low("a channel") from None
+            raise
         return GroupResult(header, Group.of(response.group))
 
     async def get(self, group_id: str, *, consistency: Consistency = LINEARIZABLE) -> GroupResult:

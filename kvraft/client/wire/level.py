@@ -42,9 +42,11 @@ class LevelCheck:
                 )
             await asyncio.sleep(_POLL_S)
         if level < LEVEL:
-            raise FailedPrecondition(
-                f"`owner`, `ttl` and `keep_expiry` need feature level {LEVEL}, and the cluster is at "
-                f"{level}; {Reason.FEATURE_LEVEL.advice}",
-                reason=Reason.FEATURE_LEVEL.name,
-            )
+            raise too_low("a key's owner or expiry")
         self._is_reached = True
+
+
+def too_low(subject: str) -> FailedPrecondition:
+    """Returns the error for something that needs `LEVEL`."""
+    message = f"{subject} needs feature level {LEVEL}; {Reason.FEATURE_LEVEL.advice} [FEATURE_LEVEL]."
+    return FailedPrecondition(message, reason=Reason.FEATURE_LEVEL.name)

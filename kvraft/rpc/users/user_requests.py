@@ -45,6 +45,8 @@ def user_data_command(kind: str, request: Any) -> Write:
     RequestError."""
     if kind == "send_message" and (write := message_requests.plain_command(request)) is not None:
         return write
+    if kind == "create_group" and request.group.broadcast:
+        request = group_requests.without_owner(request)
     _check(kind, request, _is_stored)
     request_id = encoded_request_id(request)
     if request.HasField("request_id"):

@@ -25,7 +25,9 @@ def test_users_create_follow_and_post_to_a_channel(cluster: LocalCluster, gatewa
             message={"message_id": name, "content_type": 1, **news}, keep_history=True
         )
 
-    ann.does(group_pb2.CreateGroupRequest(group={"broadcast": True, "open": True, **news}))
+    ann.does(
+        group_pb2.CreateGroupRequest(group={"broadcast": True, "open": True, **news}, member_ids=[ann.id])
+    )
     ann.does(post("earlier"))
     assert bob.does(group_pb2.AddGroupMembersRequest(user_ids=[bob.id], **news)).group.member_count == 2
     assert bob.tries(post("reply")).reason == "NOT_ADMIN"

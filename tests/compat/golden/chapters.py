@@ -626,8 +626,10 @@ async def channel(c: Cast) -> None:
     """Eve subscribes late."""
     news = {"group_id": c.news}
     group = news | {"broadcast": True}
-    await c.refused("Group.CreateGroup", group=group | {"membership_events": True}, owner_id=c.ann)
-    await c.do("Group.CreateGroup", group=group, owner_id=c.ann, member_ids=[c.amy, c.bob, c.zoe])
+    await c.refused(
+        "Group.CreateGroup", group=group | {"membership_events": True}, owner_id=c.ann, member_ids=[c.ann]
+    )
+    await c.do("Group.CreateGroup", group=group, owner_id=c.ann, member_ids=[c.ann, c.amy, c.bob, c.zoe])
     for text, keeps in (("post", True), ("unkept-post", False), ("regretted-post", True)):
         await c.send(c.ann, c.news, text, keep_history=keeps)
         await c.do("Message.EditMessage", **c.message(c.ann, c.news, text), payload=b64("corrected"))

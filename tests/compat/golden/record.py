@@ -224,7 +224,7 @@ def _repeatable_from_level_9(users: list[str]) -> Iterator[Call]:
         ]
     channel = {"group_id": f"channel of {ann}", "broadcast": True, "open": True}
     writes += [
-        ("Group.CreateGroup", {"group": channel, "owner_id": ann, "member_ids": [zoe]}),
+        ("Group.CreateGroup", {"group": channel, "owner_id": ann, "member_ids": [ann, zoe]}),
         ("Contact.UploadContacts", {"user_id": eve, "updates": [{"contact": {"contact_id": ann}}]}),
     ]
     for number, (method, request) in enumerate(writes):

@@ -94,7 +94,7 @@ class Story:
         for user_id in (*ADMINS, *SUBSCRIBERS):
             await self.write(session_pb2.RegisterDeviceRequest(user_id=user_id, device_id="phone"))
         group = {"group_id": CHANNEL, "broadcast": True, "open": True}
-        await self.write(group_pb2.CreateGroupRequest(group=group, owner_id=ADMINS[0]))
+        await self.write(group_pb2.CreateGroupRequest(group=group, owner_id=ADMINS[0], member_ids=ADMINS[:1]))
         for user_id in (ADMINS[1], *SUBSCRIBERS[:8]):
             await self.join(user_id)
         self.memberships[ADMINS[0]].append(Membership(0, 0))

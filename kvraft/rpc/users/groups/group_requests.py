@@ -23,6 +23,17 @@ from kvraft.v1 import group_pb2
 DATA_BYTES_MAX = 4_096
 
 
+def without_owner(request: group_pb2.CreateGroupRequest) -> group_pb2.CreateGroupRequest:
+    """Returns the command that creates a channel. The request must list the owner as a member, because
+    0.9.0 refuses that. It would otherwise ignore `broadcast`, and let the subscribers see each other."""
+    if request.owner_id not in request.member_ids:
+        raise invalid("member_ids", "must contain the owner of a channel")
+    check_different("member_ids", request.member_ids)
+    command = group_pb2.CreateGroupRequest.FromString(request.SerializeToString())
+    command.member_ids.remove(request.owner_id)
+    return command
+
+
 @validator(group_pb2.CreateGroupRequest)
 def check_create_group(request: group_pb2.CreateGroupRequest) -> None:
     """Checks a CreateGroup."""

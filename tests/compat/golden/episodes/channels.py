@@ -16,7 +16,7 @@ async def begin(m: Messenger, c: Cast) -> None:
     for user in (*c.users, c.nobody):
         await c.do("Session.RegisterDevice", user_id=user, device_id="phone")
     channel = {"group_id": c.news, "title": "News", "broadcast": True, "open": True}
-    await c.do("Group.CreateGroup", group=channel, owner_id=c.ann, member_ids=[c.amy, c.bob, c.eve])
+    await c.do("Group.CreateGroup", group=channel, owner_id=c.ann, member_ids=[c.ann, c.amy, c.bob, c.eve])
     await c.do("Group.SetGroupMemberRole", group_id=c.news, user_id=c.amy, role="GROUP_ROLE_ADMIN")
     await c.send(c.ann, c.news, "first")
     await c.send(c.amy, c.news, "unkept", keep_history=False)

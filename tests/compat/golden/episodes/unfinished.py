@@ -57,7 +57,7 @@ async def prepare(m: Messenger) -> None:
         await c.do("Session.RegisterDevice", user_id=user, device_id="phone")
     for group_id, members in ((c.news, _subscribers(c)), (c.club, [c.zoe])):
         channel = {"group_id": group_id, "broadcast": True}
-        await c.do("Group.CreateGroup", group=channel, owner_id=c.ann, member_ids=members)
+        await c.do("Group.CreateGroup", group=channel, owner_id=c.ann, member_ids=[c.ann, *members])
     await _put_keys(c, _OWNED_KEYS, {}, owner=c.eve)
     lease_id = (await c.do("Lease.GrantLease", ttl_ms=300 * DAY_S * 1_000))["lease"]["lease_id"]
     await notes.write(c, "lease", lease_id)

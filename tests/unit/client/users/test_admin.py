@@ -95,18 +95,6 @@ def test_a_bounded_purge_is_not_sent_to_a_node_that_would_purge_everything(
     with_client(scenario)
 
 
-def test_a_channel_is_not_sent_to_a_node_that_would_create_a_group(monkeypatch: pytest.MonkeyPatch) -> None:
-    async def scenario(served: OneNode, client: Client) -> None:
-        served.node.told.feature_level = served.node.machine_level = 8
-        monkeypatch.setattr(feature_level, "require", lambda *_: None)  # 0.9.0 does not know `broadcast`
-        with pytest.raises(FailedPrecondition, match=r"^a channel needs feature level 9"):
-            await client.groups.create("news", "alice", broadcast=True)
-        with pytest.raises(NotFound):
-            await client.groups.get("news")
-
-    with_client(scenario)
-
-
 def test_erasure_status_queries_every_endpoint() -> None:
     async def scenario(served: OneNode, client: Client) -> None:
         served.node.erasures[9] = DIRTY

@@ -5,10 +5,13 @@ import com.google.protobuf.Message;
 import dev.kvraft.v1.BatchWriteRequest;
 import dev.kvraft.v1.ClusterServiceGrpc;
 import dev.kvraft.v1.CompareAndSetRequest;
+import dev.kvraft.v1.CreateGroupRequest;
+import dev.kvraft.v1.PurgeQueueRequest;
 import dev.kvraft.v1.PutOperation;
 import dev.kvraft.v1.PutRequest;
 import dev.kvraft.v1.StatusRequest;
 import dev.kvraft.v1.TxnRequest;
+import dev.kvraft.v1.UpdateQuotasRequest;
 import io.grpc.Status;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.TimeUnit;
@@ -19,7 +22,7 @@ import java.util.stream.Stream;
  * on.
  */
 final class LevelCheck {
-    /** The feature level of {@code owner}, {@code ttl} and {@code keep_expiry}. A node of 0.9.0 would ignore them. */
+    /** The feature level of the fields that a node of 0.9.0 does not know. */
     private static final int KEY_LEVEL = 9;
 
     /** What a new node reports until it has learned the cluster's level. */
@@ -36,7 +39,7 @@ final class LevelCheck {
 
     /** Returns whether a request must pass {@link #require} before it is sent. */
     boolean concerns(Message request) {
-        return !isReached && needsKeyLevel(request);
+        return !isReached && needsLevel(request);
     }
 
     /** Asks a node for the level, and fails if it is too low. */
@@ -55,7 +58,7 @@ final class LevelCheck {
             return CompletableFuture.completedFuture(null);
         }
         if (level > UNKNOWN_LEVEL) {
-            String message = "owner, ttl and keep_expiry need feature level %d, and the cluster is at %d";
+            String message = "the request needs feature level %d, and the cluster is at %d; upgrade it";
             throw new KvraftException(
                     Reason.FEATURE_LEVEL, Status.Code.FAILED_PRECONDITION, message.formatted(KEY_LEVEL, level), false);
         }
@@ -68,18 +71,24 @@ final class LevelCheck {
     }
 
     /** Returns whether a request, or a part of it, has a field of {@link #KEY_LEVEL}. */
-    private static boolean needsKeyLevel(Object part) {
+    private static boolean needsLevel(Object part) {
         return switch (part) {
             case PutRequest put -> put.hasOwner() || put.hasTtl() || put.getKeepExpiry();
             case PutOperation put -> put.hasTtl() || put.getKeepExpiry();
             case CompareAndSetRequest swap -> swap.hasOwner() || swap.hasTtl() || swap.getKeepExpiry();
+            // 0.9.0 itself refuses one that lists the owner.
+            case CreateGroupRequest create ->
+                create.getGroup().getBroadcast() && !create.getMemberIdsList().contains(create.getOwnerId());
+            case PurgeQueueRequest purge -> purge.getBeforeSeq() != 0 || purge.getThroughRevision() != 0;
+            case UpdateQuotasRequest update ->
+                update.hasEvictHistory() || update.hasHistoryRetention() || update.getBacklogJobs() != 0;
             case BatchWriteRequest batch ->
-                batch.hasOwner() || batch.getOperationsList().stream().anyMatch(each -> needsKeyLevel(each.getPut()));
+                batch.hasOwner() || batch.getOperationsList().stream().anyMatch(each -> needsLevel(each.getPut()));
             case TxnRequest txn ->
                 txn.hasOwner()
                         || Stream.concat(txn.getSuccessList().stream(), txn.getFailureList().stream())
                                 .flatMap(each -> each.getAllFields().values().stream())
-                                .anyMatch(LevelCheck::needsKeyLevel);
+                                .anyMatch(LevelCheck::needsLevel);
             case Message request -> {
                 FieldDescriptor owner = request.getDescriptorForType().findFieldByName("owner");
                 yield owner != null && request.hasField(owner);

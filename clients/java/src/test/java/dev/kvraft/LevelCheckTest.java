@@ -67,7 +67,11 @@ class LevelCheckTest {
             var ofRange = client.kv().deleteRange(delete -> delete.setOwner("ann"));
             var ofTxn = client.kv()
                     .txn(txn -> txn.addFailureBuilder().getPutBuilder().setKeepExpiry(true));
-            for (var call : List.of(ofRange, ofTxn)) {
+            var ofChannel = client.groups()
+                    .createGroup(create -> create.getGroupBuilder().setBroadcast(true));
+            var ofPurge = client.messages().purgeQueue(purge -> purge.setBeforeSeq(1));
+            var ofQuotas = client.admin().updateQuotas(update -> update.setEvictHistory(false));
+            for (var call : List.of(ofRange, ofTxn, ofChannel, ofPurge, ofQuotas)) {
                 var error = (KvraftException)
                         assertThrows(CompletionException.class, call::join).getCause();
                 assertEquals(Reason.FEATURE_LEVEL, error.reason());
