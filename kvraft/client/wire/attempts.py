@@ -22,11 +22,13 @@ from kvraft.client.wire.pacing import Pacing
 from kvraft.client.wire.status import ANSWER_GONE, doubt_results, error_of_attempt, in_doubt
 
 _RETRIED = (Unavailable, DeadlineExceeded, OutcomeUnknown)
+_FINAL = (Reason.ANSWER_ERASED.name, Reason.NODE_BEHIND.name)
+"""An erased answer stays erased, and every further attempt at a leadership transfer would block writes."""
 
 
 def is_retried(error: KvraftError) -> bool:
     """Returns whether another attempt may succeed after this error."""
-    return isinstance(error, _RETRIED) and error.reason != Reason.ANSWER_ERASED.name
+    return isinstance(error, _RETRIED) and error.reason not in _FINAL
 
 
 class Route(Protocol):

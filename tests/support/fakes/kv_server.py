@@ -444,6 +444,10 @@ class _ClusterServicer(_Servicer, cluster_pb2_grpc.ClusterServiceServicer):
             self._node.state_file_bytes = self._node.compacted_file_bytes
         return cluster_pb2.CompactStateResponse(header=self._node.header())
 
+    def TransferLeadership(self, request, context):
+        self._begin("TransferLeadership", request, context)
+        return cluster_pb2.TransferLeadershipResponse(header=self._node.header())
+
     def HashLog(self, request, context):
         self._begin("HashLog", request, context)
         last = min(request.last_index, self._node.applied_index)

@@ -172,6 +172,19 @@ def test_retry_fails_at_once_if_the_stored_response_is_gone(pair: Pair, gone: Fa
     assert (first.node.methods(), second.node.methods()) == (["Put"], ["Put", "Get"])
 
 
+def test_a_leadership_transfer_that_timed_out_is_not_repeated(server: FakeServer, node: FakeNode) -> None:
+    timeout = Failure(code=Code.FAILED_PRECONDITION, reason="NODE_BEHIND", applied="unknown")
+    node.fail("TransferLeadership", timeout)
+
+    async def run() -> None:
+        async with Client(server.endpoint) as client:
+            with pytest.raises(OutcomeUnknown, match="NODE_BEHIND"):
+                await client.cluster.transfer_leadership()
+
+    asyncio.run(run())
+    assert node.methods() == ["TransferLeadership"]
+
+
 def test_write_without_any_response_has_an_unknown_outcome(server: FakeServer, node: FakeNode) -> None:
     node.fail("Put", LOST_REPLY)
     node.fail("Put", OUTCOME_UNKNOWN, times=1_000)
