@@ -180,7 +180,8 @@ class ClusterServiceServicer:
         raise NotImplementedError('Method not implemented!')
 
     def TransferLeadership(self, request, context):
-        """Transfers leadership to another voter. Returns once there is a new leader.
+        """Transfers leadership to another voter. Returns once there is a new leader. If there is none in
+        time, it fails with reason NODE_BEHIND and an unknown outcome.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')

@@ -77,7 +77,8 @@ type ClusterServiceClient interface {
 	// Permanently removes a member. If it is the leader, another member takes over. Fails with reason
 	// MAJORITY_AT_RISK if the removal would cause quorum loss.
 	RemoveMember(ctx context.Context, in *RemoveMemberRequest, opts ...grpc.CallOption) (*RemoveMemberResponse, error)
-	// Transfers leadership to another voter. Returns once there is a new leader.
+	// Transfers leadership to another voter. Returns once there is a new leader. If there is none in
+	// time, it fails with reason NODE_BEHIND and an unknown outcome.
 	TransferLeadership(ctx context.Context, in *TransferLeadershipRequest, opts ...grpc.CallOption) (*TransferLeadershipResponse, error)
 	// Raises the cluster's feature level to the highest that a member supports. This is irreversible:
 	// older versions can no longer start. Fails with reason MEMBER_TOO_OLD, naming the members
@@ -292,7 +293,8 @@ type ClusterServiceServer interface {
 	// Permanently removes a member. If it is the leader, another member takes over. Fails with reason
 	// MAJORITY_AT_RISK if the removal would cause quorum loss.
 	RemoveMember(context.Context, *RemoveMemberRequest) (*RemoveMemberResponse, error)
-	// Transfers leadership to another voter. Returns once there is a new leader.
+	// Transfers leadership to another voter. Returns once there is a new leader. If there is none in
+	// time, it fails with reason NODE_BEHIND and an unknown outcome.
 	TransferLeadership(context.Context, *TransferLeadershipRequest) (*TransferLeadershipResponse, error)
 	// Raises the cluster's feature level to the highest that a member supports. This is irreversible:
 	// older versions can no longer start. Fails with reason MEMBER_TOO_OLD, naming the members

@@ -317,7 +317,7 @@ type CreateGroupRequest struct {
 	// User ID of the initial owner.
 	OwnerId string `protobuf:"bytes,2,opt,name=owner_id,json=ownerId,proto3" json:"owner_id,omitempty"`
 	// Up to 999 distinct user IDs of additional members. Users who have blocked the owner are
-	// skipped. For a channel, it must also list the owner, so that 0.9.0 refuses it.
+	// skipped. For a channel, one of the 999 must be the owner, so that 0.9.0 refuses it.
 	MemberIds []string `protobuf:"bytes,3,rep,name=member_ids,json=memberIds,proto3" json:"member_ids,omitempty"`
 	// Optional. Deduplicates retries of this write.
 	RequestId     *RequestId `protobuf:"bytes,4,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
