@@ -35,7 +35,7 @@ ATTACH = """
 const files = new DataTransfer();
 const bytes = Uint8Array.from(atob("CONTENT"), (character) => character.charCodeAt(0));
 files.items.add(new File([bytes], "photo.png", { type: "image/png" }));
-Object.assign($("#file"), { files: files.files }).dispatchEvent(new Event("change"));
+Object.assign($("#file"), { accept: "image/*", files: files.files }).dispatchEvent(new Event("change"));
 """
 SEND_AFTER_A_RESTART = """
 const { gateway } = await (await fetch("config.json")).json();

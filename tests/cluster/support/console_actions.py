@@ -16,7 +16,8 @@ from kvraft.testing import LocalCluster
 from tests.cluster.support.harness import PATIENCE_S
 
 CONSOLE_USER = "at-the-console"
-_NEW_ADDRESSES = [f"127.0.0.1:{port}" for port in free_ports(2)]
+_NEW_ADDRESSES = [f"127.0.0.2:{port}" for port in free_ports(2)]
+"""On another host, because a later node may get the same ports."""
 
 
 class Site:
