@@ -19,7 +19,7 @@ from kvraft.machine.users.changes import change_check
 from kvraft.machine.users.core import erasing, keys, row_kinds, timers
 from kvraft.machine.users.core.invariants import MISPLACED_INDEX, UNREADABLE, UNREADABLE_ROW, Report, read_row
 from kvraft.machine.users.groups.group_check import GroupCheck
-from kvraft.machine.users.history import history_check
+from kvraft.machine.users.history import history_check, reaction_check
 from kvraft.machine.users.history.history_check import HistoryCheck
 from kvraft.machine.users.media import media_check, media_rows
 from kvraft.machine.users.messages import deduplication
@@ -129,6 +129,7 @@ class StateCheck(Report):
     def _finish(self, owner: _OwnerCheck | None) -> None:
         if owner is not None:
             self._media.finish_user()
+            reaction_check.finish(self)
             owner.finish()
 
     def _readable(self, rows: tuple[bytes, bytes], decode: _Decode, subject: str) -> Iterator[None]:

@@ -42,6 +42,8 @@ class Report:
         self.findings: list[Finding] = []
         self.references = Counter[bytes]()
         """The number of entries seen that refer to each body, by its key."""
+        self.reaction_bytes = Counter[bytes]()
+        """By the key of each head row of the current owner: its size of all reactions, less those seen."""
 
     def found(self, invariant: str, subject: str, detail: str) -> None:
         self.findings.append(Finding(invariant, subject, detail))

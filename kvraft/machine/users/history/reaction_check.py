@@ -26,12 +26,21 @@ _Problem = tuple[str, str]
 def check_row(report: Report, row_key: bytes, _row: bytes) -> None:
     """Checks one row. Raises one of `UNREADABLE`."""
     if (found := rows.parts(row_key)) is not None and (problem := _problem(report, *found)) is not None:
-        log = found[0]
-        owner_id, peer_id = keys.owner_of_row(log.owner), log.name[1:].decode(errors="replace")
-        subject = f"user {owner_id}" if log.name else f"history of group {owner_id}"
-        report.found(
-            problem[0], subject, f"conversation {peer_id!r} {problem[1]}" if log.name else problem[1]
-        )
+        _found(report, found[0], *problem)
+
+
+def finish(report: Report) -> None:
+    """Completes the check of an owner's rows."""
+    for head_key, difference in report.reaction_bytes.items():
+        if difference and (found := rows.parts(head_key)) is not None:
+            _found(report, found[0], COUNTER_LAW, "miscounts the size of its reactions")
+    report.reaction_bytes.clear()
+
+
+def _found(report: Report, log: Place, law: str, detail: str) -> None:
+    owner_id, peer_id = keys.owner_of_row(log.owner), log.name[1:].decode(errors="replace")
+    subject = f"user {owner_id}" if log.name else f"history of group {owner_id}"
+    report.found(law, subject, f"conversation {peer_id!r} {detail}" if log.name else detail)
 
 
 def _problem(report: Report, log: Place, tag: bytes, rest: bytes) -> _Problem | None:
@@ -50,9 +59,7 @@ def _problem(report: Report, log: Place, tag: bytes, rest: bytes) -> _Problem | 
     elif tag == rows.EVICTION:
         is_right = rows.last_change(state, log) is not None
     elif not tag:
-        summaries = state.scan(rows.key(log, SUMMARY, 0), rows.key(log, COUNT, 0))
-        if rows.size_of_log(state, log) != sum(int.from_bytes(row[:8]) for _, row in summaries):
-            return COUNTER_LAW, "miscounts the size of its reactions"
+        report.reaction_bytes[rows.head_key(log)] += rows.size_of_log(state, log)
         is_right = any(state.scan(rows.key(log, CHANGED, 0), rows.key(log, RANK, 0)))
     else:
         return UNREADABLE_ROW, f"has a row of reactions with the unknown kind {tag.hex()}"
@@ -67,6 +74,7 @@ def _rows(state: StateReader, log: Place, tag: bytes, revision: int) -> dict[byt
 def _of_message(report: Report, log: Place, revision: int) -> _Problem | None:
     state, summary = report.state, rows.summary(report.state, log, revision)
     assert summary is not None
+    report.reaction_bytes[rows.head_key(log)] -= summary.size_bytes
     entry, stored = entries.find(state, log, revision), summary.reactions
     if entry is None or entry.kind != history_rows.MESSAGE:
         return DANGLING_REFERENCE, f"has reactions to revision {revision}, which is not a message"

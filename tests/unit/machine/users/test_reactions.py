@@ -495,6 +495,15 @@ def test_the_check_finds_a_lost_row(tag: bytes) -> None:
     assert any("reactions" in each for each in store.findings())
 
 
+def test_the_check_finds_a_wrong_size_of_all_reactions() -> None:
+    store = Store()
+    store.react("bob", GROUP, store.post("ada", GROUP, "hi"), "yes")
+    head = next(each for each in store.reaction_keys() if reaction_rows.parts(each)[1] == b"")
+    row = store.state.rows[head]
+    store.state.rows[head] = row[:-1] + bytes([row[-1] ^ 1])
+    assert sum("miscounts the size of its reactions" in each for each in store.findings()) == 1
+
+
 # --- Synchronize --------------------------------------------------------------------------------
 
 
