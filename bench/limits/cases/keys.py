@@ -13,6 +13,8 @@ LEASE = 1
 ALL = {"prefix": b"k"}
 VALUE = bytes(range(256)) * (limits.VALUE_BYTES_MAX // 256)
 LARGE_VALUES, SMALL_KEYS = 400, 100_000
+_BATCH_WRITES = 174
+"""One more would exceed the limit on the fields of a request."""
 _CONCURRENT_GETS = 60
 """A node refuses further ones of a connection while so many responses are unread."""
 
@@ -184,7 +186,7 @@ async def largest(cell: Cell) -> None:
 @many_keys.case("Pipeline")
 async def batch_writes(cell: Cell) -> None:
     puts = [{"put": {"key": b"%03d" % number}} for number in range(limits.BATCH_OPERATIONS_MAX)]
-    await cell.write([{"batch_write": {"operations": puts}}] * cell.scaled(200))
+    await cell.write([{"batch_write": {"operations": puts}}] * cell.scaled(_BATCH_WRITES))
 
 
 @many_keys.case("Watch", DESTROYS)

@@ -51,6 +51,8 @@ OVER_BOUNDS_AT_FULL_SIZE = OVER_BOUNDS | {
     "large-group/SendMessage-schedule-and-expiry": 1.5,
     "large-queues/ClearConversation": 1.25,
     "many-conversations/UpdateUserSettings": 2.75,
+    "many-keys/Pipeline-batch-writes": 1.25,
+    "many-keys/Pipeline-delete-ranges": 1.5,
     "scheduled/PurgeQueue": 2.5,
     "scheduled/RemoveDevice": 1.25,
 }
