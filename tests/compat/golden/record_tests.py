@@ -3,8 +3,8 @@
     KVRAFT_PURE_PYTHON=1 python -m tests.compat.golden.record_tests FOLDER
 
 The script runs those tests and captures what each `Machine` applies. It replays every such log without the
-tests' patches, and keeps in `selected.tar.xz` those that add to the other archives in the folder: a branch of
-`kvraft.machine` that they do not take, or a feature level check that they do not protect (`level_checks`).
+tests' patches, and keeps in `selected.tar.xz` the shortest that protects each feature level check
+(`level_checks`), and those that take a branch of `kvraft.machine` that the folder's other archives do not.
 """
 
 from __future__ import annotations
@@ -137,7 +137,7 @@ def _realistic(log: logs.Log) -> logs.Log | None:
 
 def _select(captured: dict[str, logs.Log], recorded: list[logs.Log]) -> dict[str, logs.Log]:
     candidates = {name: _replayed(log) for name, each in captured.items() if (log := _realistic(each))}
-    found = level_checks.protectors([*recorded, *(log for log, _ in candidates.values())], features.LATEST)
+    found = level_checks.protectors((log for log, _ in candidates.values()), features.LATEST)
     selected = {name: log for name, (log, _) in candidates.items() if any(log is x for x in found.values())}
     covered = set().union(*(_replayed(log)[1] for log in recorded), *(candidates[n][1] for n in selected))
     while candidates := {
