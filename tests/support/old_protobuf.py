@@ -17,10 +17,13 @@ from google._upb._message import FieldDescriptor
 
 _PROJECT = tomllib.loads((Path(__file__).parents[2] / "clients/python/pyproject.toml").read_text())
 _CLIENT = tuple(f"{name}." for name in _PROJECT["tool"]["hatch"]["build"]["hooks"]["custom"]["modules"])
+_FOR_SERVERS = "kvraft.api.request_limits"
+"""It is in a package of kvraft-client, which never imports it."""
 
 
 def _is_repeated(field: FieldDescriptor) -> bool:
-    if f"{sys._getframe(1).f_globals['__name__']}.".startswith(_CLIENT):
+    module = sys._getframe(1).f_globals["__name__"]
+    if f"{module}.".startswith(_CLIENT) and module != _FOR_SERVERS:
         raise AttributeError("protobuf 5 has no is_repeated")
     return field.label == field.LABEL_REPEATED
 

@@ -16,6 +16,8 @@ SKIPPED_FILES = {
     "test_audit_files.py": _SERVERS,
     "test_bench.py": _SHELL,
     "test_hostile_arguments.py": "its arguments are longer than any command line of Windows",
+    "test_inheritance.py": _SHELL,
+    "test_input_limits.py": _SERVERS,
     "test_input_output.py": _SHELL,
     "test_lock_processes.py": _SHELL,
     "test_msg_worker.py": _SHELL,

@@ -7,6 +7,7 @@ from typing import Any
 
 import pytest
 
+from kvraft import compiled
 from kvraft.api.reasons import Reason
 from kvraft.internal.v1.command_pb2 import Command
 from kvraft.machine.keys import prefix_end
@@ -291,7 +292,12 @@ def large(pool: Pool, monkeypatch: pytest.MonkeyPatch) -> Pool:
     return pool
 
 
-@pytest.mark.parametrize("beside", ["nothing", "purge", "erasure", "restore"])
+PATCHES_THE_BUDGET = pytest.mark.skipif(compiled.in_use(), reason="a compiled class cannot be patched")
+
+
+@pytest.mark.parametrize(
+    "beside", ["nothing", pytest.param("purge", marks=PATCHES_THE_BUDGET), "erasure", "restore"]
+)
 def test_the_backlog_of_a_removed_device_is_deleted_in_the_background(
     large: Pool, monkeypatch: pytest.MonkeyPatch, beside: str
 ) -> None:
@@ -343,6 +349,7 @@ def test_a_bounded_purge_keeps_what_arrived_later(size: str, request: pytest.Fix
     assert store.findings() == []
 
 
+@PATCHES_THE_BUDGET
 def test_a_large_purge_hides_the_jobs_at_once(large: Pool, monkeypatch: pytest.MonkeyPatch) -> None:
     large.add(1, deliver_time={"seconds": large.now_ms // 1_000 + 2})
     large.report(large.lease(2)[0], release_seqs=[1, 2])
