@@ -36,6 +36,7 @@ from kvraft.client.wire.pacing import pause_s
 from kvraft.client.wire.registration import Registration
 from kvraft.client.wire.status import (
     ANSWER_GONE,
+    FAILED_WRITE,
     UNIMPLEMENTED,
     error_from_status,
     error_of_batch,
@@ -56,6 +57,8 @@ together, so one batch would otherwise keep nearly all of them, and the client a
 idling."""
 BATCH_BYTES_MAX = 1 << 20
 """A larger call is sent alone."""
+_REFUSAL_S = 0.1
+"""How long a stream waits for a refusal before it writes, if a failed write has hidden the last status."""
 
 CallT = TypeVar("CallT", WriteCall, ReadCall)
 Failure = Callable[[str, bool], KvraftError]
@@ -65,13 +68,15 @@ Failure = Callable[[str, bool], KvraftError]
 class _Requests:
     """The request iterator of one stream. It is no generator, because gRPC may drop it at any time."""
 
-    __slots__ = ("_next", "address", "is_over", "unconnected", "waiter")
+    __slots__ = ("_next", "address", "delay_s", "is_over", "unconnected", "waiter")
 
     def __init__(
         self, next_request: Callable[[_Requests], Awaitable[pipeline_pb2.PipelineRequest]], address: str
     ) -> None:
         self._next = next_request
         self.address = address
+        self.delay_s = 0.0
+        """The wait before the first request."""
         self.is_over = False
         """Set when the stream ends, so that a pending `__anext__` takes no further batch."""
         self.unconnected: grpc.aio.StreamStreamCall[Message, pipeline_pb2.PipelineResponse] | None = None
@@ -102,6 +107,9 @@ class _Requests:
 
     async def __anext__(self) -> pipeline_pb2.PipelineRequest:
         try:
+            if self.delay_s:
+                await asyncio.sleep(self.delay_s)
+                self.delay_s = 0.0
             return await self._next(self)
         except asyncio.CancelledError:
             if not self.is_over:
@@ -130,6 +138,8 @@ class BatchStream:
         self._limits = LimitsByTimeout()
         self._dropped = 0
         """The late writes that the node has not been told of."""
+        self._hidden_statuses: set[str] = set()
+        """The endpoints whose last stream ended with a failed write."""
         self._next_tag = 1
         self._calls_min = 1
         """The queued calls that justify a batch while another is in flight."""
@@ -362,6 +372,9 @@ class BatchStream:
         self._silent_since_s = None
         self._resend = deque(self._in_flight.values())
         requests = _Requests(self._next_request, endpoint.address)
+        if endpoint.address in self._hidden_statuses:
+            self._hidden_statuses.remove(endpoint.address)
+            requests.delay_s = _REFUSAL_S
         self._stream = endpoint.bidirectional(_PIPELINE, requests)
         if endpoint.has_failed:
             requests.unconnected = self._stream
@@ -374,6 +387,8 @@ class BatchStream:
             # The stream was left, or the application cancelled gRPC's own tasks.
         except grpc.aio.AioRpcError as status:
             self._failure = partial(_of_status, status, endpoint.address)
+            if FAILED_WRITE in (status.details() or ""):
+                self._hidden_statuses.add(endpoint.address)
             failure = self._failure("Pipeline", True)
             last_tag = 0 if never_arrived(status, failure.reason) else last_started_tag(status)
             for batch in self._in_flight.values():  # every stream sends them in the order of their tags

@@ -51,9 +51,11 @@ NOT_SENT = frozenset({Reason.CONNECT_FAILED.name, UNIMPLEMENTED})
 ANSWER_GONE = frozenset({Reason.ANSWER_ERASED.name, Reason.ANSWER_TOO_LARGE.name})
 """Reasons for which the response to a request ID is lost for good, so that a retry cannot help."""
 
-# What gRPC says of a call that broke before its status was known; the second, where a proxy has lost the node
-# behind it.
-_BROKEN = ("Internal error from Core", "Received RST_STREAM")
+FAILED_WRITE = "Internal error from Core"
+"""gRPC's text for a stream that ended during a write. It replaces the node's status (grpc/grpc#36066)."""
+
+# The second is what gRPC says where a proxy has lost the node behind it.
+_BROKEN = (FAILED_WRITE, "Received RST_STREAM")
 _HANDSHAKES = {
     "WRONG_VERSION_NUMBER": "the server does not use TLS: connect without certificates",
     "certificate has expired": "the server certificate or its CA has expired",

@@ -16,12 +16,14 @@ from kvraft.client import (
     InvalidArgument,
     KvraftError,
     OutcomeUnknown,
+    PermissionDenied,
     PutResult,
     ResourceExhausted,
     Unavailable,
 )
 from kvraft.client.wire import batch_stream
 from kvraft.v1 import pipeline_pb2
+from tests.support.fakes.cell_service import fake_cells
 from tests.support.fakes.kv_server import Failure, FakeNode, FakeServer, dead_endpoint
 
 Code = grpc.StatusCode
@@ -183,6 +185,29 @@ def test_a_leadership_transfer_that_timed_out_is_not_repeated(server: FakeServer
 
     asyncio.run(run())
     assert node.methods() == ["TransferLeadership"]
+
+
+def test_a_refusal_is_reported_although_grpc_hides_it_behind_a_failed_write(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    """Every write loses the race against the end of the stream, as is common on Windows."""
+
+    async def fail(call: grpc.aio.StreamStreamCall, _request: object) -> None:
+        async def raise_hidden() -> None:
+            empty = grpc.aio.Metadata()
+            raise grpc.aio.AioRpcError(Code.INTERNAL, empty, empty, "Internal error from Core")
+
+        call._raise_for_status = raise_hidden
+
+    async def run(endpoint: str) -> None:
+        async with Client(endpoint) as client:
+            with pytest.raises(PermissionDenied):
+                await client.kv.get(b"k")
+
+    monkeypatch.setattr("grpc.aio._call.StreamStreamCall._write", fail)
+    monkeypatch.setattr(batch_stream, "_REFUSAL_S", 1)  # for a busy machine
+    with fake_cells() as refusing:
+        asyncio.run(run(refusing.endpoints))
 
 
 def test_write_without_any_response_has_an_unknown_outcome(server: FakeServer, node: FakeNode) -> None:
