@@ -31,7 +31,7 @@ SKIPPED_FILES = {
 """`kvctl_cases` covers streams, locks, workers and Ctrl-C in the ways of Windows."""
 SKIPPED_TESTS = {
     "test_a_backup_to_a_descriptor_is_whole_and_described": "there is no /dev/fd",
-    "test_a_dry_run_names_each_bad_line_and_needs_no_cluster": "it needs a Python outside the checkout",
+    "test_a_dry_run_names_each_bad_line_before_it_connects": "it needs a Python outside the checkout",
     "test_a_pipe_given_as_a_file_is_read_once": "there is no /dev/fd",
     "test_arguments_are_decoded_as_utf_8_or_hex": "an argument cannot have invalid bytes",
     "test_export_writes_through_symlinks_and_fifos": "Wine has neither",

@@ -142,7 +142,7 @@ def test_chat_continues_through_all_background_work(tmp_path: Path) -> None:
     saved, done = tmp_path / "slow.kvraft", asyncio.Event()
 
     async def story(disks: contextlib.ExitStack) -> None:
-        async with Cluster(tmp_path / "nodes", auth=True) as cluster:
+        async with Cluster(tmp_path / "nodes", flags=["--flush-replay-ms=0"], auth=True) as cluster:
             state_bytes = await install_aged_state(cluster, VILLAGES)
             cluster.flags = ["--erasure-delay-ms=1000"]
             cluster.flags += [
