@@ -113,9 +113,15 @@ def test_a_restore_refuses_a_large_key() -> None:
     [
         ("config check --config", "deep.toml"),
         (f"config check {NODE} --initial-auth-file", "deep.json"),
-        ("gateway --check --config", "deep.toml"),
-        ("gateway --check --endpoints 127.0.0.1:1 --policy-file", "deep.toml"),
-        ("push check --config", "deep.toml"),
+        # `make test-client` lacks the extras of these servers.
+        *(
+            pytest.param(command, "deep.toml", marks=pytest.mark.acceptance)
+            for command in (
+                "gateway --check --config",
+                "gateway --check --endpoints 127.0.0.1:1 --policy-file",
+                "push check --config",
+            )
+        ),
     ],
 )
 def test_a_server_refuses_a_large_or_deep_file(command: str, deep: str) -> None:
