@@ -99,18 +99,21 @@ class Backend:
             raise auth_disabled()
 
     async def is_auth_enabled(self) -> bool | None:
-        """Returns whether the cluster refuses an anonymous read, or None if no node can answer."""
-        pool = self.cells.default.calls
+        """Returns whether the cluster refuses an anonymous read, or None if no node can answer. A node that
+        refuses all callers decides only if no other does, because its cell may not have been added yet."""
+        pool, is_enabled = self.cells.default.calls, None
         for address in random.sample(pool.addresses, len(pool.addresses)):
             try:
                 await pool.endpoint(address, headers_for("")).unary(_GET, _PROBE, PROBE_TIMEOUT_S)
             except grpc.aio.AioRpcError as status:
                 reason = error_of_attempt(status, _GET, address).reason
-                if reason in (Reason.CREDENTIALS_MISSING.name, Reason.AUTH_DISABLED.name):
-                    return reason == Reason.CREDENTIALS_MISSING.name
+                if reason == Reason.CREDENTIALS_MISSING.name:
+                    return True
+                if reason == Reason.AUTH_DISABLED.name:
+                    is_enabled = False
             else:
                 return False
-        return None
+        return is_enabled
 
     async def feature_level(self, own_address: str) -> int | None:
         """Returns the feature level of a cluster whose auth is disabled, or None if no node can answer. That
