@@ -442,7 +442,9 @@ def _snapshots_without_clients(patch: Patch) -> None:
 
 
 def _answers_in_memory_only(patch: Patch) -> None:
-    def remember(clients: Clients, command: command_pb2.Command, fingerprint: bytes, answer: Answer) -> None:
+    def remember(
+        clients: Clients, command: command_pb2.Command, fingerprint: bytes, answer: Answer, *_: bool
+    ) -> None:
         client = clients._find(command.client_id)
         assert client is not None
         client.answers[command.sequence] = fingerprint + encode_answer(answer)

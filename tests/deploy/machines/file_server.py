@@ -51,12 +51,19 @@ def refusing_mounts() -> Iterator[None]:
 
 @contextmanager
 def hanging(*machines: Machine) -> Iterator[None]:
-    """Every access blocks, as on a hard NFS mount, and so does a new mount.
-
-    At least one node is left with a call that SIGKILL does not end. With NFS, that is a write whose pages are
-    on their way to the server. With FUSE, it is any request that the daemon has already read.
-    """
+    """Every access blocks, as on a hard NFS mount, and so does a new mount."""
     _HUNG.touch()
+    _signal_daemons("STOP", machines)
+    yield
+    _HUNG.unlink()
+    _signal_daemons("CONT", machines)
+
+
+@contextmanager
+def hanging_amid_a_request(*machines: Machine) -> Iterator[None]:
+    """Like `hanging`, but at least one node is left with a call that SIGKILL does not end. With NFS, that is
+    a write whose pages are on their way to the server. With FUSE, it is any request that the daemon has read.
+    """
     *others, last = machines
     with _MARKER.open("rb") as marker:
         # A lease holds up the daemon that opens the marker for a node's next check.
@@ -65,9 +72,8 @@ def hanging(*machines: Machine) -> Iterator[None]:
         _signal_daemons("STOP", others)
         eventually(lambda: fcntl.fcntl(marker, fcntl.F_GETLEASE) != fcntl.F_WRLCK, PATIENCE_S)
         _signal_daemons("STOP", [last])
-    yield
-    _HUNG.unlink()
-    _signal_daemons("CONT", machines)
+    with hanging(*machines):
+        yield
 
 
 def _take_lease(file: IO[bytes]) -> bool:

@@ -52,7 +52,7 @@ def test_a_missing_mount_raises_an_alarm_and_fills_no_root_disk(deployment: Depl
 def test_nodes_stop_start_and_boot_while_their_mount_hangs(deployment: Deployment) -> None:
     operator, machines = deployment.operator, [deployment.machines[each] for each in NODES]
     with deployment.load() as load:
-        with file_server.hanging(*machines):
+        with file_server.hanging_amid_a_request(*machines):
             with load.phase("a hung file server, and a change of all nodes", PAUSE_MAX_S):
                 await_storage_alarm(deployment)
                 operator.type("echo '# changed while the storage hangs' | tee -a chat/node*/kvraft.toml")

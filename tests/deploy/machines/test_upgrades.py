@@ -81,10 +81,11 @@ def test_an_upgrade_and_a_rollback_lose_nothing_and_pause_briefly(empty: Deploym
         operator.type("kvraft apply chat", "... Nothing to change.")
         assert empty.starts(*NODES, *GATEWAYS) == started
         linked = [empty.machines[each] for each in empty.mount_points]
-        with load.phase("restarts with hung storage in /usr and /var/lib", PAUSE_MAX_S):
+        with load.phase("starts with hung storage in /usr and /var/lib", PAUSE_MAX_S):
             for each in linked:
+                each.console("systemctl stop kvraft")
                 with file_server.hanging(each):
-                    each.console(f"timeout {PATIENCE_S} systemctl restart kvraft")
+                    each.console(f"timeout {PATIENCE_S} systemctl start kvraft")
                     empty.await_node(each.address)
         load.stop()
         empty.await_no_alarm()

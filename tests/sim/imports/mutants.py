@@ -59,7 +59,7 @@ MUTANTS = (
     ),
     _mutant(
         "the peer's side is not pruned",
-        _edit(HistoryImporter, "_prune", "if peer_id else", "if False else"),
+        _edit(HistoryImporter, "_prune", "if users else", "if False else"),
     ),
     # What users have done.
     _mutant(
