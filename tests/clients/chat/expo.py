@@ -20,8 +20,9 @@ from tests.clients.chat import build
 STEPS = {
     "build": ["build.js"],
     "test": ["--test-reporter=spec", "app.test.js"],
-    # V8 sizes its young generation for servers, and would collect garbage only after 16 MB.
-    "bench": ["--expose-gc", "--max-semi-space-size=1", "bench.js"],
+    # V8 sizes its young generation for servers, and would collect garbage only after 16 MB. If another
+    # thread freed the buffers, the peak would depend on when that thread runs.
+    "bench": ["--expose-gc", "--max-semi-space-size=1", "--single-threaded-gc", "bench.js"],
 }
 USERS = [
     "bob",
