@@ -81,7 +81,7 @@ from tests.support.fakes.memory_engine import MemoryEngine
 from tests.support.fakes.memory_log import MemoryLog
 
 Patch = pytest.MonkeyPatch
-SEEDS_MAX = 200
+SEEDS_MAX = 300
 RARE_SEEDS_MAX = 1_000
 """Only every 10th seed has leases, and every 20th has expiring keys."""
 NODE_SOURCE = Path(__file__).parents[2] / "kvraft"
