@@ -307,14 +307,17 @@ class Simulation:
         """All nodes come to the same state; what ended a lease just now may be on its way to some."""
         self.timeline.run_until(max(self._duration_us, self.timeline.now_us + self._workload.rest_us))
         told_by_us = self.timeline.now_us + SECOND_US
-        while len(set((states := self._states()).values())) != 1:
+        while True:
+            states, committed = self._states(), max(self.journal, default=Index(0))
+            (applied, _, revision), *others = set(states.values())
+            if not others and applied == committed:
+                break
             if self.timeline.now_us > told_by_us:
-                raise Violation(f"the nodes do not agree: (applied, digest, revision) is {states}")
+                raise Violation(
+                    f"the nodes do not agree at entry {committed}: (applied, digest, revision) is {states}"
+                )
             self.timeline.run_until(self.timeline.now_us + 10 * MS_US)
-        committed = max(self.journal, default=Index(0))
-        if any(applied[0] != committed for applied in states.values()):
-            raise Violation(f"entries up to {committed} were applied, but: {states}")
-        self._workload.check_is_told_all(next(iter(states.values()))[2])
+        self._workload.check_is_told_all(revision)
 
     def _states(self) -> dict[str, tuple[int, str, int]]:
         states = {}
