@@ -3,7 +3,7 @@ import { createRequire } from "node:module";
 import { createInterface } from "node:readline";
 import { endToEnd } from "../../../../clients/chat/dist/encryption.js";
 import { ConnectDeviceRequestSchema } from "../../../../clients/chat/dist/gen/kvraft/v1/device_pb.js";
-import { connect } from "../../../../clients/chat/dist/index.js";
+import { connect, memoryStorage } from "../../../../clients/chat/dist/index.js";
 import { advanceTo } from "./clock.mjs";
 
 const require = createRequire(new URL("../../../../clients/chat/", import.meta.url));
@@ -36,7 +36,8 @@ class App {
 
   async connect({ device, url, token, contacts, isTablet }) {
     const encryption = mls ? endToEnd(mls.mlsHooks({ isTrusted: () => true, newDevices: false })) : undefined;
-    const chat = await connect({ url, getToken: () => token, WebSocket, encryption });
+    // Without an explicit storage, a send would wait for its delivery, and time out on the simulated clock.
+    const chat = await connect({ url, getToken: () => token, WebSocket, encryption, storage: memoryStorage() });
     Object.assign(this, { chat, isTablet, report: (fields) => print({ device, ...fields }) });
     chat.onMessage((message, { id }) => this.#reportMessage(id, message));
     await first(chat.status, ({ state }) => state === "online");
