@@ -62,7 +62,7 @@ def main(days: int, day: int, villages: int) -> None:
     shown = sorted({min(each, days) for each in (7, day, days)})
     print(f"{'kB per user':60}", *(f"{f'day {each}':>10}" for each in shown))
     for label, last_day, has_absent_devices, after_s in (
-        ("as `kvraft init` sets it up", days, True, ABSENT_AFTER_S),
+        ("with the policy for absent devices", days, True, ABSENT_AFTER_S),
         ("without the policy for absent devices", day, True, 0),
         ("without absent devices", day, False, ABSENT_AFTER_S),
     ):
