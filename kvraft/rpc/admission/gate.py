@@ -285,7 +285,9 @@ class Gate(grpc.GenericRpcHandler):
                     return response
                 except grpc.aio.AbortError:
                     raise
-                except asyncio.CancelledError:
+                except asyncio.CancelledError as cancelled:
+                    # The frame of `asyncio.wait` refers to this task, which keeps the exception.
+                    cancelled.__traceback__ = cancelled.__context__ = None
                     if (call := CALL.get(None)) is None or call.ended_by is None:
                         raise
                     outcome = call.ended_by.reason.name

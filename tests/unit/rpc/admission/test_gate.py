@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import gc
 import types
+import weakref
 from collections.abc import Awaitable, Callable
 
 import grpc
@@ -280,6 +281,31 @@ REFUSED = {
 def test_refused_call_is_freed_without_garbage_collection(service: Service, called: str, body: bytes) -> None:
     kept = kept_frames(service, lambda: service.runner.run(outcome(service.channel, called, body)))
     assert set(kept) <= {"serve_with_status"}  # the gate's own, which holds nothing any more
+
+
+@needs_nghttp2
+def test_a_call_that_is_cancelled_in_a_wait_is_freed_without_garbage_collection() -> None:
+    """From Python 3.14, the frame of `asyncio.wait` refers to its task, and so forms a cycle with the task's
+    exception."""
+    responses = weakref.WeakSet()
+
+    async def serve(_requests: object, _context: object) -> None:
+        responses.add(response := asyncio.Future())
+        asyncio.current_task().cancel()
+        await asyncio.wait((response,))
+
+    async def story() -> None:
+        gate = client_port(new_server("nghttp2"), FakeNode()).gate
+        task = asyncio.create_task(gate._with_status("Watch", serve, is_timed=False)(None, None))
+        await asyncio.wait((task,))
+        assert task.cancelled()
+
+    gc.disable()
+    try:
+        asyncio.run(story())
+        assert len(responses) == 0
+    finally:
+        gc.enable()
 
 
 def contexts() -> int:
