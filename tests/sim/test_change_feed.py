@@ -164,6 +164,8 @@ async def story(world: World, _: object) -> None:
             await chat.send(BOB, to, f"last to {to}")
         assert (await chat.client.write(admin_pb2.EraseUserRequest(user_id=BOB))).existed
         feed.forbidden.append(BOB.encode())
+        await feed.drain()
+        await asyncio.sleep(10)  # an erasure that takes several steps reports itself in the last one
         events = await feed.drain()
         await chat.settle()
     seen = list(dict.fromkeys(each.message.message_id for each in events if each.kind == CHANGE_KIND_SEND))

@@ -40,7 +40,7 @@ MUTANTS = {
     ),
     "events are never silent": (deduplication.Record, "role", deduplication.Role()),
     "reactions outlive their message": (reaction_writes, "drop", lambda *_: None),
-    "reactions outlive their user": (reactions, "erase", lambda *_: ()),
+    "reactions outlive their user": (reactions, "_send_erasure", lambda *_, **__: ()),
     "reactions ignore blocks": (reaction_reads, "block_count", lambda *_: 0),
     "former members see reactions": (reaction_reads.Viewer, "is_participant", True),
     "the feed keeps reactions": (contents, "_clear_reaction", lambda *_: None),
