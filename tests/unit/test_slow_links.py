@@ -80,7 +80,7 @@ def test_an_import_makes_smaller_calls_after_a_timeout(monkeypatch: pytest.Monke
         if sizes[-1] > 200_000:
             raise DeadlineExceeded("too slow", reason="DEADLINE_EXCEEDED")
         sent.extend(each.message_id for each in messages)
-        return [Mock(duplicate=False, device_results=(), queued_devices=1) for _ in messages]
+        return [Mock(duplicate=False, device_results=(), queued_devices=1, pending_members=0)] * len(messages)
 
     monkeypatch.setattr(asyncio, "to_thread", lambda call, *rest: asyncio.sleep(0, call(*rest)))
     plan = Plan(

@@ -35,7 +35,8 @@ def test_the_flags_reproduce_the_configuration(tmp_path: Path, flags: str) -> No
     assert config_of(*join_flags(config)) == config
 
 
-def test_defaults_and_the_nodes_own_addresses_are_left_out() -> None:
+def test_defaults_and_the_nodes_own_addresses_are_left_out(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.delenv("KVRAFT_TRANSPORT", raising=False)  # the nightly run sets it
     assert join_flags(config_of("--ops-address=[::1]:9601", "--local-socket=/run/own.sock")) == []
 
 
