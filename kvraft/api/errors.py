@@ -100,6 +100,10 @@ def refused_by_leader() -> RequestError:
     )
 
 
+def answer_too_large() -> RequestError:
+    return RequestError.of(Reason.ANSWER_TOO_LARGE)
+
+
 def no_space(node_id: int = 0) -> RequestError:
     if not node_id:
         return RequestError.of(Reason.NO_SPACE)
