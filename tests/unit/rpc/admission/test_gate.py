@@ -283,7 +283,6 @@ def test_refused_call_is_freed_without_garbage_collection(service: Service, call
     assert set(kept) <= {"serve_with_status"}  # the gate's own, which holds nothing any more
 
 
-@needs_nghttp2
 def test_a_call_that_is_cancelled_in_a_wait_is_freed_without_garbage_collection() -> None:
     """From Python 3.14, the frame of `asyncio.wait` refers to its task, and so forms a cycle with the task's
     exception."""
@@ -295,7 +294,7 @@ def test_a_call_that_is_cancelled_in_a_wait_is_freed_without_garbage_collection(
         await asyncio.wait((response,))
 
     async def story() -> None:
-        gate = client_port(new_server("nghttp2"), FakeNode()).gate
+        gate = client_port(new_server(), FakeNode()).gate
         task = asyncio.create_task(gate._with_status("Watch", serve, is_timed=False)(None, None))
         await asyncio.wait((task,))
         assert task.cancelled()
