@@ -34,11 +34,9 @@ FLAGS = (
     f"--log-retained-bytes={16 << 20}",
     f"--history-bytes-max={8 << 20}",
     "--history-revisions-max=2000",
-    "--flush-replay-ms=0",
     "--log-format=json",
 )
-"""The log, the history and the memory table reach their limits during warm-up. With postponed flushes, that
-table could grow for 10 minutes."""
+"""Small enough for the log and the history to reach their limits during warm-up."""
 
 
 def anonymous_mib(process_id: int) -> float:
