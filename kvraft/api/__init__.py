@@ -5,7 +5,7 @@ Modules:
     operations      every RPC and command, as the protos describe it
     limits          size and count limits
     request_limits  the check of a request's size, counts and nesting
-    key_requests    the owner and the feature level of a request for keys
+    key_requests    the owner of a request's keys, and the feature level that it needs
     reasons         the table of error reasons
     reason_rows     the columns of that table
     removed         the names of settings that no longer exist

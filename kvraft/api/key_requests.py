@@ -1,13 +1,13 @@
-"""The fields of key requests that decide where and whether they may be sent."""
+"""The fields of requests, mostly for keys, that decide where and whether they may be sent."""
 
 from __future__ import annotations
 
 from typing import Any
 
-from kvraft.v1 import kv_pb2, pipeline_pb2
+from kvraft.v1 import admin_pb2, kv_pb2, message_pb2, pipeline_pb2
 
 LEVEL = 9
-"""The feature level of `owner`, `ttl` and `keep_expiry`. An older node would ignore them."""
+"""The feature level of the fields that a node of 0.9.0 would ignore."""
 _PUTS = (kv_pb2.PutRequest, kv_pb2.CompareAndSetRequest, kv_pb2.PutOperation)
 WITH_OWNER = frozenset(
     {
@@ -37,4 +37,9 @@ def needs_level(request: Any) -> bool:
     if kind is kv_pb2.TxnRequest:
         operations = (*request.success, *request.failure)
         return any(needs_level(part) for each in operations for _, part in each.ListFields())
+    if kind is message_pb2.PurgeQueueRequest:
+        return bool(request.before_seq or request.through_revision)
+    if kind is admin_pb2.UpdateQuotasRequest:
+        has_policy = request.HasField("evict_history") or request.HasField("history_retention")
+        return bool(has_policy or request.backlog_jobs)
     return False

@@ -4,11 +4,10 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Iterable, Mapping
-from contextlib import aclosing, suppress
+from contextlib import aclosing
 from dataclasses import replace
 from typing import TYPE_CHECKING
 
-from kvraft.api.key_requests import LEVEL
 from kvraft.client.alarms import Alarm
 from kvraft.client.arguments import checked
 from kvraft.client.cluster_results import (  # noqa: F401 - for old pickles
@@ -23,14 +22,13 @@ from kvraft.client.cluster_results import (  # noqa: F401 - for old pickles
     Role,
     UpdateMemberResult,
 )
-from kvraft.client.errors import FailedPrecondition, KvraftError, PermissionDenied
+from kvraft.client.errors import KvraftError
 from kvraft.client.header import Header
 from kvraft.client.status_results import Status
 from kvraft.client.wire.failover import Failover
-from kvraft.client.wire.level import too_low
 from kvraft.client.wire.method import rpc
 from kvraft.client.wire.server_stream import responses_of
-from kvraft.v1 import admin_pb2, cluster_pb2
+from kvraft.v1 import cluster_pb2
 
 if TYPE_CHECKING:
     from kvraft.client.backup_stream import BackupStream
@@ -40,7 +38,6 @@ _SCAN_STATE = rpc(cluster_pb2.ScanStateResponse)
 _COMPACT_STATE = rpc(cluster_pb2.CompactStateResponse)
 _TRANSFER_LEADERSHIP = rpc(cluster_pb2.TransferLeadershipResponse)
 _STATUS = rpc(cluster_pb2.StatusResponse)
-QUOTAS = rpc(admin_pb2.GetQuotasResponse)
 
 
 def alarms_of(statuses: Iterable[Status]) -> list[Alarm]:
@@ -229,16 +226,3 @@ class Cluster:
         request = cluster_pb2.FinalizeUpgradeRequest(dry_run=dry_run)
         response = await self._failover.call(rpc(cluster_pb2.FinalizeUpgradeResponse), request)
         return FinalizeUpgradeResult.of(response)
-
-
-async def require_level(failover: Failover, subject: str) -> None:
-    """Guards request fields that a node of an earlier release would ignore. Raises KvraftError."""
-    cluster = Cluster(failover)
-    status = await cluster.status()
-    if status.feature_level < LEVEL <= status.feature_level_max:
-        # A node that is starting or lagging reports too low a level. This read waits until it has caught up.
-        with suppress(FailedPrecondition, PermissionDenied):
-            await failover.call(QUOTAS, admin_pb2.GetQuotasRequest())
-        status = await cluster.status()
-    if status.feature_level < LEVEL:
-        raise too_low(subject)

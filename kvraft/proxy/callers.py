@@ -18,7 +18,7 @@ from google.protobuf import message_factory
 from google.protobuf.message import Message
 
 from kvraft.api.authorization import LEADER_PROBE_KEY
-from kvraft.api.key_requests import key_owner
+from kvraft.api.key_requests import key_owner, needs_level
 from kvraft.api.limits import REQUEST_BYTES_MAX
 from kvraft.api.operations import carried, operations, rpcs
 from kvraft.client.errors import Unavailable
@@ -117,6 +117,8 @@ class Caller:
         """Makes a unary call. `timeout_s` replaces the gateway's timeout. Raises KvraftError."""
         if (direct := self._at_owner(request)) is not None:
             return await direct.call(request, timeout_s)
+        if needs_level(request):
+            await self._nodes.level.admit(self.failover, request)
         return await self._call_here(request, timeout_s)
 
     def _at_owner(self, request: Message) -> Caller | None:
@@ -312,7 +314,7 @@ class Service(Caller):
         try:
             if (direct := self._at_owner(request)) is not None:
                 return await direct.call(request, timeout_s)
-            await self._pipeline.level.admit(self._failover, request)
+            await self._nodes.level.admit(self._failover, request)
             if type(request) is kv_pb2.GetRequest and not request.HasField("owner"):
                 if (cached := self._cache.answer(request)) is not None:
                     return cached
@@ -326,7 +328,7 @@ class Service(Caller):
             self.in_flight -= 1
 
     async def stream(self, request: Message, timeout_s: float | None = None) -> AsyncGenerator[Message, None]:
-        await self._pipeline.level.admit(self._failover, request)
+        await self._nodes.level.admit(self._failover, request)
         async with aclosing(super().stream(request, timeout_s)) as parts:
             async for part in parts:
                 yield part

@@ -19,6 +19,7 @@ from kvraft.client.errors import KvraftError, Unavailable
 from kvraft.client.wire.attempts import Attempts
 from kvraft.client.wire.endpoint import Endpoint
 from kvraft.client.wire.failover import Failover
+from kvraft.client.wire.level import LevelCheck
 from kvraft.client.wire.pacing import Pacing
 from kvraft.client.wire.stalls import monitored
 from kvraft.client.wire.token import Headers
@@ -52,6 +53,7 @@ class Nodes:
         self.current = PooledFailover(self.calls, headers_for(""))
         """Tracks the node that end users' calls go to."""
         self.leader = LeaderCache(self.calls)
+        self.level = LevelCheck()
         count = len(self.calls.addresses)
         self.health = HealthMonitor(self.calls, self.current)
         self._turns = [PooledFailover(self.calls, headers_for("")) for _ in range(count)]

@@ -10,8 +10,10 @@ import pytest
 
 from kvraft.client import FailedPrecondition, KvraftError, NotFound
 from kvraft.v1 import group_pb2, group_pb2_grpc
+from tests.cluster.support.fronts import bearer
 from tests.cluster.support.harness import PATIENCE_S, Cluster
-from tests.compat.releases import Tree
+from tests.compat.deployment import Deployment
+from tests.compat.releases import CURRENT, Tree
 from tests.compat.upgrading import at_level, finalize, install, kvctl, select
 
 pytestmark = pytest.mark.needs("releases")
@@ -69,5 +71,25 @@ def test_new_commands_of_kvctl_ask_for_the_upgrade(tmp_path: Path, last: Tree) -
             async with cluster.client() as client:
                 with pytest.raises(KvraftError, match="Upgrade the cluster"):
                     await client.contacts.find_users(["ann"])
+
+    asyncio.run(story())
+
+
+def test_a_gateway_sends_no_bounded_purge_to_the_last_release(tmp_path: Path, last: Tree) -> None:
+    """The last release would purge the whole queue."""
+
+    async def story() -> None:
+        cells = Deployment(tmp_path, last, cells=1, is_secured=True)
+        async with cells, cells[0].client() as client:
+            await client.sessions.register_device("ann", "phone")
+            await client.messages.send("bob", to="ann", text="later")
+            path = "/v1/users/ann/devices/phone/queue:purge"
+            with cells.gateway(CURRENT) as gateway:
+                for token in (cells[0].auth.service_token_file.read_text(), cells[0].user_token("ann")):
+                    answer = await asyncio.to_thread(
+                        gateway.ask, "POST", path, {"beforeSeq": 1}, bearer(token)
+                    )
+                    assert b"FEATURE_LEVEL" in answer.body
+            assert (await client.messages.queue("ann", "phone")).queue.live == 1
 
     asyncio.run(story())

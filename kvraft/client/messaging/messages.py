@@ -10,7 +10,6 @@ from functools import partial
 from kvraft.api.limits import LEASE_TTL_MS_MAX, LEASE_TTL_MS_MIN
 from kvraft.api.reasons import Reason
 from kvraft.client.arguments import check_number, checked, ignores_removed
-from kvraft.client.cluster import require_level
 from kvraft.client.consistency import LINEARIZABLE, Consistency, consistency_fields
 from kvraft.client.errors import (
     KvraftError,
@@ -454,8 +453,8 @@ class Messages:
         keeps those that have arrived since."""
         request = message_pb2.PurgeQueueRequest(user_id=user_id, device_id=device_id)
         if seen is not None:
-            await require_level(self._failover, "a purge that keeps later messages")
             request.before_seq, request.through_revision = seen.queue.next_seq, seen.header.revision
+        await self._pipeline.level.admit(self._failover, request)
         header, response = await write(self._pipeline, "purge_queue", request)
         return PurgeQueueResult.of(response, header)
 

@@ -20,7 +20,6 @@ from kvraft.api.limits import (
     HISTORY_MESSAGES_DEFAULT,
 )
 from kvraft.client.arguments import check_number, checked
-from kvraft.client.cluster import QUOTAS, require_level
 from kvraft.client.consistency import LINEARIZABLE, Consistency, consistency_fields
 from kvraft.client.conversion import convert
 from kvraft.client.errors import KvraftError
@@ -56,6 +55,7 @@ _EXPORT_USER = rpc(admin_pb2.ExportUserResponse)
 _CHECK_STATE = rpc(admin_pb2.CheckStateResponse)
 _FORCE_REWRITE = rpc(admin_pb2.ForceRewriteResponse)
 _GET_LIFETIME_POLICY = rpc(admin_pb2.GetLifetimePolicyResponse)
+_GET_QUOTAS = rpc(admin_pb2.GetQuotasResponse)
 _GET_ERASURE = rpc(admin_pb2.GetErasureResponse)
 _LEADER_S = 2.0
 _STATUS = rpc(admin_pb2.GetUserStatusResponse)
@@ -267,7 +267,7 @@ class Admin(Service):
 
     async def quotas(self) -> QuotasResult:
         """Returns the cluster's quotas and their defaults."""
-        response = await self._failover.call(QUOTAS, admin_pb2.GetQuotasRequest())
+        response = await self._failover.call(_GET_QUOTAS, admin_pb2.GetQuotasRequest())
         _add_history_policy(response)
         return QuotasResult.of(response)
 
@@ -312,7 +312,6 @@ class Admin(Service):
             request.absent_after.FromMilliseconds(round(absent_after_s * 1_000))
         if backlog_jobs is not KEEP:
             check_number("backlog_jobs", backlog_jobs, BACKLOG_JOBS_MIN, BACKLOG_JOBS_MAX)
-            await require_level(self._failover, "the limit on jobs")
             request.backlog_jobs = backlog_jobs
         if evict_reactions is not KEEP:
             request.evict_reactions = evict_reactions
@@ -322,8 +321,7 @@ class Admin(Service):
             request.history_retention.CopyFrom(history_retention.to_message())
         if not request.ListFields():
             raise ValueError("the update of the quotas sets no fields")
-        if evict_history is not KEEP or history_retention is not KEEP:
-            await require_level(self._failover, "the policy for history")
+        await self._pipeline.level.admit(self._failover, request)
         header, response = await write(self._pipeline, "update_quotas", request)
         _add_history_policy(response)
         return UpdateQuotasResult.of(response, header)

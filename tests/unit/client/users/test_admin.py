@@ -87,7 +87,7 @@ def test_a_bounded_purge_is_not_sent_to_a_node_that_would_purge_everything(
         await client.messages.send("alice", to="alice", text="later")
         served.node.told.feature_level = served.node.machine_level = 8
         monkeypatch.setattr(feature_level, "require", lambda *_: None)  # 0.9.0 does not know the bounds
-        with pytest.raises(FailedPrecondition, match="keeps later messages") as refusal:
+        with pytest.raises(FailedPrecondition, match="needs feature level 9") as refusal:
             await client.messages.purge("alice", "phone", seen=seen)
         assert refusal.value.applied == "no"
         assert (await client.messages.queue("alice", "phone")).queue.live == 1
