@@ -88,6 +88,7 @@ ALWAYS_MAIN = (
 )
 """Never omitted: with them, `make test` has every kind of test."""
 LONGEST = (
+    "unit/rpc/worst_cases/test_worst_cases.py",
     "compat/test_rolling_upgrade.py",
     "clients/test_clients.py",
     "clients/chat/test_package.py",
@@ -109,7 +110,6 @@ LONGEST = (
     "sim/test_builds.py",
     "sim/test_differential.py",
     "sim/test_mutants.py",
-    "unit/rpc/worst_cases/test_worst_cases.py",
 )
 """These start first, so that no worker is left alone with one of them at the end."""
 
