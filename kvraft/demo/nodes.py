@@ -14,7 +14,7 @@ from kvraft.local.child_nodes import loopback_members, start_node
 from kvraft.machine import features
 
 NODES = 3
-PATIENCE_S = 30.0
+PATIENCE_S = 60.0
 """How long anything may take, on however slow a machine."""
 STOP_S = 20.0
 """After SIGTERM; then SIGKILL."""
