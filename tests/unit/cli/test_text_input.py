@@ -40,6 +40,9 @@ def test_audit_verify_tolerates_blank_lines(served: Served, tmp_path: Path) -> N
         assert served.run("audit", "verify", str(file)).exit_code == code
 
 
+@pytest.mark.skipif(
+    not sys.prefix.isascii(), reason="in that locale, Python loads no extension from this path"
+)
 @pytest.mark.parametrize(
     ("flags", "text"),
     [(["--json"], '{"success": [{"put": {"key": "clé", "value": "voilà"}}]}'), ([], '\nput clé "voilà"\n')],
