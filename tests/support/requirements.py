@@ -39,6 +39,7 @@ ACCEPTED_SKIPS = (
     "no IPv6 loopback address",
     # Another step of CI runs these tests on the interpreted modules.
     "mutants need the interpreted modules",
+    "a compiled class cannot be patched",
     "the ownership check inspects Python frames",
     "reads an attribute that is private to the C type",
 )

@@ -6,6 +6,7 @@ import asyncio
 from itertools import pairwise
 from typing import Any
 
+import grpc
 import pytest
 
 from kvraft.api.limits import DEVICE_READERS_MAX, MULTIPLEX_OPENING_MAX
@@ -51,6 +52,12 @@ class Stream:
         event = await self.ask(handle, open={"hello": hello, "is_reader": is_reader})
         return "" if event.HasField("opened") else from_status(event.closed_status).reason.name
 
+    async def end(self) -> None:
+        """Reads to the end, because gRPC withholds the status behind an unread heartbeat."""
+        await self.call.done_writing()
+        while await self.call.read() is not grpc.aio.EOF:
+            pass
+
 
 def test_a_delayed_command_takes_no_handle_from_a_newer_stream() -> None:
     async def story() -> None:
@@ -93,8 +100,7 @@ def test_a_device_has_a_limited_number_of_readers_on_all_streams() -> None:
             assert await second.open(101, "laptop") == ""
             await first.ask(1, close={})
             assert (await second.open(102), await second.open(103)) == ("", "RATE_LIMITED")
-            await first.call.done_writing()
-            await first.call.code()
+            await first.end()
             assert await second.open(104) == ""
 
     asyncio.run(story())
