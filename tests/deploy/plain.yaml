@@ -820,7 +820,9 @@ spec:
           now = int(time.time())
           claims = {"iss": os.environ["ISSUER"], "aud": os.environ["AUDIENCE"], "sub": user}
           claims_with_times = {**claims, "iat": now, "auth_time": now, "exp": now + 600}
-          return jwt.encode(claims_with_times, os.environ["SIGNING_KEY"], "ES256", headers={"kid": "1"})
+          es256 = jwt.get_algorithm_by_name("ES256")
+          key = jwt.PyJWK(es256.to_jwk(es256.prepare_key(os.environ["SIGNING_KEY"]), as_dict=True))
+          return jwt.encode(claims_with_times, key, "ES256", headers={"kid": "1"})
 
 
       def call(user: str, method: str, path: str, body: object = None, *, expected: int = HTTPStatus.OK) -> Any:
