@@ -95,6 +95,7 @@ def test_installation_from_a_git_url_compiles_and_shows_progress(tmp_path: Path)
     output = run(programs / "pip", "install", "--verbose", f"git+{ROOT.as_uri()}")
     assert "C extensions ..." in output
     assert FAST in node_of(programs)[0]
+    run(programs / "kvraft", "demo")
 
 
 @pytest.mark.nightly(covered_by="test_installation_from_a_git_url_compiles_and_shows_progress")
